@@ -9,11 +9,11 @@ from contextlib import closing
 from dataclasses import replace
 from datetime import datetime
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import click
 
-from replicad.auditor.exported import read_exported
+from replicad.auditor.exported import ExportedProof, read_exported
 from replicad.auditor.period import report
 from replicad.auditor.period.options import Gap, Period, PeriodOptions, Selection
 from replicad.auditor.period.sources import check_cluster, check_copy
@@ -38,6 +38,47 @@ from replicad.query.filters import Filter
 from replicad.security.rfc3161 import read_roots
 
 _DEFAULT_MAX_GAP_S = 900.0
+_EXPORT_OPTIONS = {"proof_files": "P", "queries": "Q", "streams": "S"}
+_EXPORT = "P+QS*"  # the order of one export's options, if there are several exports
+
+
+class _Export(NamedTuple):
+    files: Sequence[Path]
+    query: str
+    streams: Sequence[str]
+
+
+class PeriodCommand(click.Command):
+    """A command with :func:`period_options`. It passes ``exports`` in place of ``queries``."""
+
+    def parse_args(self, ctx: click.Context, args: list[str]) -> list[str]:
+        # Only click's parser knows how repeated options were interleaved.
+        _, _, parameters = self.make_parser(ctx).parse_args(list(args))
+        rest = super().parse_args(ctx, args)
+        if not ctx.resilient_parsing:
+            order = "".join(_EXPORT_OPTIONS.get(parameter.name or "", "") for parameter in parameters)
+            values = ctx.params
+            values["exports"] = _exports(order, values["proof_files"], values.pop("queries"), values["streams"])
+        return rest
+
+
+def _exports(order: str, files: Sequence[Path], queries: Sequence[str], streams: Sequence[str]) -> list[_Export]:
+    """Pair each query with its files and streams. Raises click.UsageError."""
+    if len(queries) <= 1:
+        return [_Export(files, query, streams) for query in queries]
+    if not re.fullmatch(f"(?:{_EXPORT})+", order):
+        raise click.UsageError(
+            "cannot tell which options belong to which --all-matching; write each export in the order "
+            "--proof FILE --all-matching QUERY [--stream NAME]"
+        )
+    exports = []
+    for group, query in zip(re.findall(_EXPORT, order), queries, strict=True):
+        file_count = group.count("P")
+        stream_count = group.count("S")
+        exports.append(_Export(files[:file_count], query, streams[:stream_count]))
+        files = files[file_count:]
+        streams = streams[stream_count:]
+    return exports
 
 
 def _gap(text: str) -> Gap:
@@ -62,8 +103,15 @@ def _digest(text: str) -> str:
     return text.lower()
 
 
+def _stream_patterns(context: click.Context, parameter: click.Parameter, names: tuple[str, ...]) -> tuple[str, ...]:
+    """Validate each name separately, so that they keep their number and order."""
+    for name in names:
+        stream_filter(context, parameter, (name,))
+    return names
+
+
 def period_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the options for :func:`period_options_of`, except for --erasure-key."""
+    """Add the options for :func:`period_options_of`, except for --erasure-key, to a :class:`PeriodCommand`."""
     options = (
         click.option(
             "--tsa-ca",
@@ -115,16 +163,18 @@ def period_options(function: Callable[..., None]) -> Callable[..., None]:
         proof_option,
         click.option(
             "--all-matching",
-            "query",
+            "queries",
+            multiple=True,
             metavar="QUERY",
-            help="Check that the --proof evidence files omit no record of the period that matches this query.",
+            help="Check that the --proof evidence files omit no record of the period that matches this query. For "
+            "several exports, repeat --proof, --all-matching and any --stream in that order.",
         ),
         click.option(
             "--stream",
             "streams",
             multiple=True,
             metavar="NAME",
-            callback=lambda context, parameter, names: names and stream_filter(context, parameter, names),
+            callback=_stream_patterns,
             help="Apply --all-matching only to this stream, or to all streams matching NAME.*; can be repeated.",
         ),
         event_time_option,
@@ -146,7 +196,7 @@ def period_options_of(
     erasure_keys: Sequence[str],
     order_digests: Sequence[str],
     proof_files: Sequence[Path],
-    query: str | None,
+    exports: Sequence[_Export],
     streams: Sequence[str],
     event_time: Sequence[str],
 ) -> PeriodOptions:
@@ -160,29 +210,38 @@ def period_options_of(
         raise click.UsageError("--since must be before --until, which defaults to --max-gap (15m) before now")
     if until_ms > _now_ms():
         raise click.UsageError("--until is in the future; omit it, or check its time zone and this host's clock")
-    if query is None and (streams or event_time):
+    if not exports and (streams or event_time):
         raise click.UsageError("--stream and --event-time require --all-matching QUERY")
-    proofs = [read_exported(file, may_be_empty=query is not None) for file in proof_files]
-    selection = None
-    if query is not None:
-        from replicad.auditor.period.matching import parse_selection  # noqa: PLC0415 - needs the server extra
-
-        if not any(proof.is_evidence for proof in proofs):
-            raise click.UsageError("--all-matching requires --proof with the output of `list --output evidence`")
-        match = Filter.of(query=query.strip(), stream=streams or None, include_system=False, timezone=timezone)
-        selection = Selection(replace(match, since_ms=since_ms, until_ms=until_ms), event_time)
-        parse_selection(selection)  # report a mistake before an archive is verified, which can take hours
+    span = Period(since_ms, until_ms, max_gap_ms)
+    proofs = {file: read_exported(file, may_be_empty=bool(exports)) for file in proof_files}
+    selections = [_selection(export, proofs, span, timezone=timezone, event_time=event_time) for export in exports]
     return PeriodOptions(
-        period=Period(since_ms, until_ms, max_gap_ms),
+        period=span,
         roots=read_roots(tsa_ca),
         now_ms=_now_ms,
-        proofs=proofs,
-        selection=selection,
+        proofs=list(proofs.values()),
+        selections=selections,
         gaps=gaps,
         origins=origins,
         erasure_keys=erasure_keys,
         order_digests=order_digests,
     )
+
+
+def _selection(
+    export: _Export, proofs: dict[Path, ExportedProof], span: Period, *, timezone: str | None, event_time: Sequence[str]
+) -> Selection:
+    from replicad.auditor.period.matching import parse_selection  # noqa: PLC0415 - needs the server extra
+
+    if not any(proofs[file].is_evidence for file in export.files):
+        raise click.UsageError("--all-matching requires --proof with the output of `list --output evidence`")
+    match = Filter.of(
+        query=export.query.strip(), stream=export.streams or None, include_system=False, timezone=timezone
+    )
+    names = [proofs[file].name for file in export.files]
+    selection = Selection(replace(match, since_ms=span.since_ms, until_ms=span.until_ms), event_time, names)
+    parse_selection(selection)  # report a mistake before an archive is verified, which can take hours
+    return selection
 
 
 def _ms(moment: datetime) -> int:
@@ -195,6 +254,7 @@ def _now_ms() -> int:
 
 @click.command(
     "verify-period",
+    cls=PeriodCommand,
     epilog=epilog(
         """\
 JSON fields: period_proved, since, until, protected_ms, records,
@@ -203,9 +263,10 @@ JSON fields: period_proved, since, until, protected_ms, records,
   longest_gap_ms: how far the verdict holds), origins, authorities,
   ignored, unprotected and misdated (since, until, first, end, accepted),
   erasures (offsets, by, reason, signers, digest, approved), proofs,
-  inconclusive, and matching (complete, query, query_version, release,
-  matches, extra, hints, and omitted, unparsed, encrypted, erased and
-  misdated, each with count and the first 10,000 offsets).
+  inconclusive, and matching (complete, proofs, query, query_version,
+  release, matches, extra, hints, and omitted, unparsed, encrypted, erased
+  and misdated, each with count and the first 10,000 offsets). exports has
+  such an object for each --all-matching; with several, matching is null.
 Exit code 10: the records contradict a timestamp, a --proof or --origin, are
   corrupt, or were erased without an order or without your approval; 17: not
   proved, or the evidence is incomplete; 16: verified, but records were

@@ -91,11 +91,11 @@ class PeriodCheck:
         self._pending_hashes: list[bytes] = []
         self._pending_arrivals: deque[ArrivalRun] = deque()
         self._proof_sizes = deque(sorted({size for proof in self._proofs for size in proof.roots}))
-        self._exports = None
-        if options.selection:
+        self._exports = []
+        if options.selections:
             from replicad.auditor.period.matching import ExportCheck  # noqa: PLC0415 - needs the server extra
 
-            self._exports = ExportCheck(options.selection, options.proofs)
+            self._exports = [ExportCheck(selection, options.proofs) for selection in options.selections]
 
     @property
     def size(self) -> int:
@@ -116,8 +116,8 @@ class PeriodCheck:
         invariant(summary.first_offset == first, "records must be added in order")
         self._pending_hashes += summary.hashes
         self._erasures.extend(summary.erasures)
-        if self._exports and summary.matches:
-            self._exports.add(summary.matches)
+        for export, matches in zip(self._exports, summary.matches, strict=True):
+            export.add(matches)
         for proof in self._proofs:
             proof.compare_leaves(summary.hashes[: max(0, self._commit_size - first)], first_offset=first)
         timestamps = deque(summary.timestamps)
@@ -161,18 +161,29 @@ class PeriodCheck:
             misdated.is_accepted = span_ms is not None and self._options.accepts(*span_ms)
         self._erasures.check(other_orders)
         report.erasures = self._applied_orders(other_orders)
+        self._judge_proofs()
+        return report
+
+    def _judge_proofs(self) -> None:
+        report = self._report
+        proof_doubts = {}
         for proof in self._proofs:
             if doubt := self._doubt_about(proof):
-                report.inconclusive.append(f"{proof.name}: {doubt}")
+                proof_doubts[proof.name] = f"{proof.name}: {doubt}"
             else:
                 report.proofs.append(proof.name)
-        if self._exports:
+        report.inconclusive += proof_doubts.values()
+        for export in self._exports:
             offsets = (offset for misdated in report.misdated for offset in misdated.offsets)
-            report.completeness = self._exports.finish(filterfalse(self._claims_period, offsets))
-            if omitted := report.completeness.omitted.count:
-                report.inconclusive.append(f"the evidence omits {count_text(omitted, 'matching record')}")
-            report.inconclusive += [hint.text for hint in report.completeness.mistakes]
-        return report
+            result = export.finish(filterfalse(self._claims_period, offsets))
+            doubts = [hint.text for hint in result.mistakes]
+            if result.omitted.count:
+                doubts.insert(0, f"the evidence omits {count_text(result.omitted.count, 'matching record')}")
+            if len(self._exports) > 1:
+                doubts = [f"{', '.join(result.proof_names)}: {doubt}" for doubt in doubts]
+            report.inconclusive += doubts
+            result.doubts = doubts + [proof_doubts[name] for name in result.proof_names if name in proof_doubts]
+            report.exports.append(result)
 
     def _doubt_about(self, proof: ExportedProof) -> str:
         """Return why a proof that nothing contradicts is not confirmed either, or ""."""
@@ -194,7 +205,7 @@ class PeriodCheck:
         """Explain why records outside the period are not accepted: root could have appended them just now."""
         if not proof.is_evidence:
             return f"offset {offsets[0]} is outside the period; verify a period that includes it"
-        selection = self._options.selection
+        selection = next((other for other in self._options.selections if proof.name in other.proof_names), None)
         query = shlex.quote(selection.filter.query) if selection else "QUERY"
         streams = selection.filter.streams.patterns if selection else ()
         options = [f"--stream {shlex.quote(stream)}" for stream in streams]

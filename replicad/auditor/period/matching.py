@@ -21,14 +21,17 @@ from replicad.log.limits import MAX_INT64
 from replicad.query.canonical import canonical_query
 from replicad.query.compiler import NOT_SYSTEM
 from replicad.query.conditions import Condition, HasField, HasValue, flag, required_parts, signed_leaves_of
-from replicad.query.event import ENCRYPTED, ERASED, STREAM, UNPARSED
+from replicad.query.event import ENCRYPTED, ERASED, STREAM, UNPARSED, Event
 from replicad.query.hints import Hint, HintCode
 from replicad.query.preconditions import has_any_value
+from replicad.query.record import RecordData
+from replicad.search.engine.matching import Matcher
 from replicad.search.request import ParsedRequest
 from replicad.search.scan import Observations, RecordScan, parse_scan
 from replicad.wire.public import ReadRequest
 
 _UNSEARCHABLE = {"erased": flag(ERASED, True), "encrypted": flag(ENCRYPTED, True), "unparsed": flag(UNPARSED, True)}
+_SHARED_RECORDS = 256  # how many parsed records are in memory at a time
 
 
 class Matches(NamedTuple):
@@ -37,6 +40,12 @@ class Matches(NamedTuple):
     offsets: list[int]
     unsearchable: dict[str, list[int]]  # the other records that might have matched, by reason
     observations: Observations
+
+    def extend(self, later: Matches) -> None:
+        self.offsets.extend(later.offsets)
+        for reason, offsets in later.unsearchable.items():
+            self.unsearchable.setdefault(reason, []).extend(offsets)
+        self.observations.merge(later.observations)
 
 
 def parse_selection(selection: Selection) -> ParsedRequest:
@@ -57,13 +66,50 @@ def _named_sources(parsed: ParsedRequest, selection: Selection) -> dict[Conditio
     return probes
 
 
-class Evaluation:
-    """Applies the query to records."""
+class _SharingMatcher(Matcher):
+    """Reuses the events that other queries have parsed, because parsing costs more than matching."""
 
-    def __init__(self, selection: Selection) -> None:
+    def __init__(self, condition: Condition, event_time: Sequence[str], events: dict[int, Event]) -> None:
+        super().__init__(condition, extract="", event_time=event_time)
+        self._events = events
+
+    def event_of(self, record: RecordData) -> Event:
+        if record.offset not in self._events:
+            self._events[record.offset] = super().event_of(record)
+        return self._events[record.offset]
+
+
+class _SharingScan(RecordScan):
+    def __init__(self, parsed: ParsedRequest, event_time: Sequence[str], events: dict[int, Event]) -> None:
+        super().__init__(parsed, event_time=event_time)
+        self._matcher = _SharingMatcher(parsed.condition, event_time, events)
+
+
+class Evaluations:
+    """Applies several queries with the same ``event_time`` to records, and parses each record once."""
+
+    def __init__(self, selections: Sequence[Selection]) -> None:
+        self._events: dict[int, Event] = {}
+        self._evaluations = [Evaluation(selection, self._events) for selection in selections]
+
+    def matches(self, block: Block) -> list[Matches]:
+        """Return the result of each query. Raises BadRequest, or ValueError if a record is malformed."""
+        totals = [Matches([], {}, Observations()) for _ in self._evaluations]
+        for start in range(block.first_offset, block.end, _SHARED_RECORDS):
+            part = block.cut(start, min(block.end, start + _SHARED_RECORDS))
+            for total, evaluation in zip(totals, self._evaluations, strict=True):
+                total.extend(evaluation.matches(part))
+            self._events.clear()
+        return totals
+
+
+class Evaluation:
+    """Applies the query to records. ``events`` caches them by offset, and the caller must clear it."""
+
+    def __init__(self, selection: Selection, events: dict[int, Event]) -> None:
         parsed = parse_selection(selection)
         self._times = range(selection.filter.since_ms, selection.filter.until_ms)
-        self._scan = RecordScan(parsed, event_time=selection.event_time)
+        self._scan = _SharingScan(parsed, selection.event_time, events)
         self._probes = set(_named_sources(parsed, selection))  # that no record has satisfied yet
         self._unsearchable = ({"undecided": parsed.undecided} if parsed.undecided else {}) | _UNSEARCHABLE
         self._skips_system = NOT_SYSTEM in required_parts(parsed.condition)
@@ -103,8 +149,12 @@ class ExportCheck:
         self._parsed = parse_selection(selection)
         self._scan = RecordScan(self._parsed, event_time=selection.event_time)
         self._probes = _named_sources(self._parsed, selection)
-        self._exported = {offset for proof in proofs if proof.is_evidence for offset in proof.leaf_hashes}
-        self._result = Completeness(unsearchable={reason: OffsetSample() for reason in ("undecided", *_UNSEARCHABLE)})
+        evidence = [proof for proof in proofs if proof.is_evidence and proof.name in selection.proof_names]
+        self._exported = {offset for proof in evidence for offset in proof.leaf_hashes}
+        self._result = Completeness(
+            proof_names=selection.proof_names,
+            unsearchable={reason: OffsetSample() for reason in ("undecided", *_UNSEARCHABLE)},
+        )
 
     def add(self, matches: Matches) -> None:
         result = self._result

@@ -34,6 +34,7 @@ class Selection(NamedTuple):
 
     filter: Filter  # limited to the period
     event_time: Sequence[str] = ()  # the nodes' search.event_time setting
+    proof_names: Sequence[str] = ()  # the files that make up the export
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -42,7 +43,7 @@ class PeriodOptions:
     roots: Roots
     now_ms: Callable[[], int]
     proofs: Sequence[ExportedProof] = ()
-    selection: Selection | None = None
+    selections: Sequence[Selection] = ()
     gaps: Sequence[Gap] = ()
     origins: Collection[str] = ()  # if not empty, the only ones that the timestamps may name
     erasure_keys: Sequence[str] = ()

@@ -65,7 +65,7 @@ def verify_period(source: Source, options: PeriodOptions, progress: ReportProgre
 
 def _read(source: Source, check: PeriodCheck, options: PeriodOptions, progress: ReportProgress) -> None:
     records = source.size - check.begin
-    tasks = (partial(read_summaries, read, options.selection) for read in source.readers())
+    tasks = (partial(read_summaries, read, options.selections) for read in source.readers())
     workers = min(worker_count(_MEMORY_PER_WORKER), records // RECORDS_PER_WORKER)
     with closing(stream_results(tasks, workers if workers > 1 else 0, in_order=True)) as groups:
         for summary in chain.from_iterable(groups):

@@ -52,10 +52,15 @@ def _remedy(report: PeriodReport) -> str:
             "an outage or a wrong clock looks the same as a rewrite, so ask for independent evidence before you pass "
             "--accept-gap FROM/TO"
         )
-    if report.completeness and report.completeness.omitted.count:
+    if incomplete := [export for export in report.exports if export.omitted.count]:
         remedies.append(
             "records may have been withheld, so read the omitted ones, or ask for an export with the same query, "
             "streams and period, made with `list --scan`"
+        )
+        remedies.append(
+            f"an export made under an older query version than {incomplete[0].query_version} (replicad {__version__}) "
+            "can also be incomplete, because earlier releases extract fewer fields; evidence files do not record their "
+            "release, so ask for it, and have such an export repeated"
         )
     return "; ".join(remedies)
 
@@ -69,9 +74,13 @@ def _lines(report: PeriodReport) -> Iterator[str]:
     yield from map(_misdated_line, report.misdated)
     yield from map(_erasure_line, report.erasures)
     yield from (f"proof: the records in {name} belong to this history" for name in report.proofs)
-    if report.completeness:
-        yield from _completeness_lines(report.completeness, is_proved=report.is_proved)
-    elif report.proofs:
+    for export in report.exports:
+        lines = _completeness_lines(export, is_proved=report.is_complete(export))
+        if len(report.exports) > 1:
+            yield f"export: {', '.join(export.proof_names)}"
+            lines = (f"  {line}" for line in lines)
+        yield from lines
+    if report.proofs and not report.exports:
         yield "omissions were not checked; for that, add --all-matching QUERY"
     yield from (f"inconclusive: {text}" for text in report.inconclusive)
     yield from _verdict_lines(report)
@@ -174,6 +183,7 @@ def _as_of_lines(as_of: AsOf) -> Iterator[str]:
 def _fields(report: PeriodReport) -> dict[str, object]:
     protected, records = report.record_counts
     longest = _longest_window(report)
+    exports = [_completeness_fields(export, is_proved=report.is_complete(export)) for export in report.exports]
     return {
         "period_proved": report.is_proved,
         "since": time_text(report.period.since_ms),
@@ -216,7 +226,8 @@ def _fields(report: PeriodReport) -> dict[str, object]:
             for erasure in report.erasures
         ],
         "proofs": report.proofs,
-        "matching": report.completeness and _completeness_fields(report.completeness, is_proved=report.is_proved),
+        "matching": exports[0] if len(exports) == 1 else None,
+        "exports": exports,
         "inconclusive": report.inconclusive,
     }
 
@@ -229,6 +240,7 @@ def _completeness_fields(result: Completeness, *, is_proved: bool) -> dict[str, 
     samples = {"omitted": result.omitted, **result.unsearchable}
     return {
         "complete": is_proved,
+        "proofs": result.proof_names,
         "query": result.query,
         "query_version": result.query_version,
         "release": __version__,

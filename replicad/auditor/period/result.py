@@ -78,8 +78,9 @@ class OffsetSample:
 
 @dataclass(slots=True)
 class Completeness:
-    """How the exports compare with the auditor's own evaluation of a query."""
+    """How an export compares with the auditor's own evaluation of its query."""
 
+    proof_names: Sequence[str] = ()
     query: str = ""  # in canonical form
     query_version: int = 0
     matches: int = 0
@@ -89,6 +90,7 @@ class Completeness:
     unsearchable: dict[str, OffsetSample] = field(default_factory=dict)
     caveats: list[Hint] = field(default_factory=list)
     mistakes: list[Hint] = field(default_factory=list)  # reasons why part of the query cannot have matched anything
+    doubts: list[str] = field(default_factory=list)  # the entries of PeriodReport.inconclusive about this export
 
 
 @dataclass(slots=True)
@@ -109,7 +111,7 @@ class PeriodReport:
     misdated: list[Misdated] = field(default_factory=list)
     erasures: list[AppliedOrder] = field(default_factory=list)
     proofs: list[str] = field(default_factory=list)  # the exported files whose records are all within ``offsets``
-    completeness: Completeness | None = None
+    exports: list[Completeness] = field(default_factory=list)  # one for each query
     inconclusive: list[str] = field(default_factory=list)  # other reasons why the period is not proved
 
     @property
@@ -122,8 +124,16 @@ class PeriodReport:
 
     @property
     def is_proved(self) -> bool:
-        is_protected = all(finding.is_accepted for finding in self.findings)
-        return is_protected and not self.inconclusive and not self.has_unapproved_erasure
+        return self._is_intact and not self.inconclusive
+
+    def is_complete(self, export: Completeness) -> bool:
+        """Return whether this export is proved to omit nothing, even if another one is not."""
+        about_exports = {doubt for other in self.exports for doubt in other.doubts}
+        return self._is_intact and not export.doubts and about_exports.issuperset(self.inconclusive)
+
+    @property
+    def _is_intact(self) -> bool:
+        return all(finding.is_accepted for finding in self.findings) and not self.has_unapproved_erasure
 
     @property
     def protected_ms(self) -> int:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from itertools import groupby
 from operator import attrgetter
 from typing import TYPE_CHECKING, NamedTuple
@@ -19,6 +19,7 @@ if TYPE_CHECKING:  # needs the server extra
 
 GROUP_BYTES = 32 << 20
 _RECORD_BYTES = 200  # the memory for one record in a summary
+_OFFSET_BYTES = 40  # and for each query that it may match
 
 #: A picklable function that yields consecutive blocks, each with the result of its ``records()``. Raises ReplicadError,
 #: or ValueError for a malformed record.
@@ -41,7 +42,7 @@ class RangeSummary(NamedTuple):
     arrivals: list[ArrivalRun]
     timestamps: dict[int, bytes]  # the payloads of timestamp records, by offset
     erasures: ErasureAudit
-    matches: Matches | None = None
+    matches: Sequence[Matches] = ()  # for each selection
 
 
 def summarize(block: Block, records: Records) -> RangeSummary:
@@ -61,22 +62,22 @@ def summarize(block: Block, records: Records) -> RangeSummary:
     return RangeSummary(first, leaf_hashes(records.leaves), arrivals, timestamps, erasures)
 
 
-def read_summaries(read: Reader, selection: Selection | None) -> Iterator[list[RangeSummary]]:
+def read_summaries(read: Reader, selections: Sequence[Selection]) -> Iterator[list[RangeSummary]]:
     """Yield summaries in large groups, so that a worker can usually finish before its turn comes.
 
     Raises ReplicadError.
     """
-    evaluation = None
-    if selection:
-        from replicad.auditor.period.matching import Evaluation  # noqa: PLC0415 - needs the server extra
+    evaluations = None
+    if selections:
+        from replicad.auditor.period.matching import Evaluations  # noqa: PLC0415 - needs the server extra
 
-        evaluation = Evaluation(selection)
+        evaluations = Evaluations(selections)
     group = []
     size_bytes = 0
     try:
         for block, records in read():
             summary = summarize(block, records)
-            group.append(summary._replace(matches=evaluation.matches(block)) if evaluation else summary)
+            group.append(summary._replace(matches=evaluations.matches(block)) if evaluations else summary)
             size_bytes += _size_bytes(summary)
             if size_bytes >= GROUP_BYTES:
                 yield group
@@ -90,4 +91,5 @@ def read_summaries(read: Reader, selection: Selection | None) -> Iterator[list[R
 
 def _size_bytes(summary: RangeSummary) -> int:
     orders = (erasure.order.line for erasure in summary.erasures.erasures)
-    return _RECORD_BYTES * len(summary.hashes) + sum(map(len, [*summary.timestamps.values(), *orders]))
+    record_bytes = _RECORD_BYTES + _OFFSET_BYTES * len(summary.matches)
+    return record_bytes * len(summary.hashes) + sum(map(len, [*summary.timestamps.values(), *orders]))

@@ -55,7 +55,7 @@ from replicad.cli.options import (
 from replicad.cli.output import Output
 from replicad.cli.proofs import chosen_record, record_options, show_receipt
 from replicad.cli.verification import trusted_cluster
-from replicad.cli.verify_period import period_options, period_options_of
+from replicad.cli.verify_period import PeriodCommand, period_options, period_options_of
 from replicad.config.file import load_for_tool
 from replicad.errors import ExitCode
 from replicad.log.policy import policy_keys
@@ -189,6 +189,7 @@ def run(
 
 
 @program.command(
+    cls=PeriodCommand,
     epilog=epilog(
         """\
 JSON fields, one object per log: log, cluster, first, size, root, files,
@@ -210,7 +211,7 @@ Examples:
 
   # Verify a year against its outside timestamps
   replicad-archive verify /srv/archive --tsa-ca tsa.pem --since 2026-01-01 --until 2027-01-01""",
-    )
+    ),
 )
 @target_options
 @policy_option

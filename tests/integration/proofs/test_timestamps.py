@@ -232,6 +232,21 @@ def test_a_record_that_root_has_removed_from_the_index_is_named(authority: Autho
         assert audit("--scan") == (0, [])
 
 
+def test_a_quarter_whose_events_arrived_late(authority: Authority, tmp_path: Path) -> None:
+    settings = {"timestamps": authority.settings, "tuning": QUICK}
+    with running_cluster(tmp_path / "cluster", nodes=1, settings=settings) as cluster, client_of(cluster) as client:
+        cli = CommandLine(cluster.client_env(), cwd=tmp_path)
+        since = protected_since(client)
+        days = ("2025-12-31", "2026-01-01", "2026-03-31", "2026-04-01")
+        list(client.post_many([{"user": "anna", "time": f"{day}T12:00:00Z"} for day in days]))
+        arrival = (f"--since={since}", f"--until={next_timestamp(client)}")
+        query = "user:anna @event_time:>=2026-01-01 @event_time:<2026-04-01"
+        (tmp_path / "q1.evidence").write_text(cli.run("list", query, *arrival, "--output=evidence").out)
+        export = ("--proof=q1.evidence", f"--all-matching={query}")
+        ran = cli.run("verify-period", f"--tsa-ca={authority.root_file}", *arrival, *export, "--output=json")
+        assert (ran.code, ran.objects[0]["matching"]["matches"]) == (0, 2)
+
+
 def test_a_forged_time_index_cannot_hide_a_backdated_record(tmp_path: Path) -> None:
     since_ms = (round(time.time() * 1000) // audit_benchmark.DAY_MS - audit_benchmark.DAYS - 1) * audit_benchmark.DAY_MS
     period = (f"--since={since_ms}", f"--until={since_ms + audit_benchmark.DAY_MS}")

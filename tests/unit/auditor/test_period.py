@@ -448,7 +448,7 @@ def test_summaries_are_handed_over_before_they_exhaust_the_memory(monkeypatch: p
     for number in range(3):
         log.post(event(f"{TIMESTAMP_PREFIX}{number}", bytes(1000)), time_ms=at(0))
     parts = [(block_of(append), append.records) for append in log.appends]
-    assert list(map(len, summary.read_summaries(lambda: parts, None))) == [2, 1, 1]
+    assert list(map(len, summary.read_summaries(lambda: parts, ()))) == [2, 1, 1]
 
 
 def test_bounded_memory_does_not_hide_a_misdated_record(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -8,6 +8,7 @@ from functools import cache
 from pathlib import Path
 from random import Random
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 
@@ -18,6 +19,8 @@ from replicad.cli.archive import command
 from replicad.cli.main import main
 from replicad.log.base import Base, RetentionRecord
 from replicad.log.record import ENCRYPTION_HEADER, Messages, encode_headers
+from replicad.query import event as events
+from replicad.query.formats.layers import parse_layers
 from replicad.storage.sqlite import inspection
 from tests.support import query_model
 from tests.support.archives import write_file
@@ -66,10 +69,17 @@ class Audit:
         return list(map(self.log.offset_of, ids))
 
     def run(self, query: str, exported: Sequence[str], *options: str) -> tuple[int, dict[str, Any]]:
+        code, out, _ = self.verify(
+            self.export("export", exported), f"--all-matching={query}", "--output=json", *options
+        )
+        return code, json.loads(out.splitlines()[-1]).get("matching") if out else {}
+
+    def export(self, name: str, ids: Sequence[str]) -> str:
+        return write_evidence(self.log, self.offsets(ids), self._directory / name)
+
+    def verify(self, *options: str) -> tuple[int, str, str]:
         copy = self._directory / "copy"
-        proof = write_evidence(self.log, self.offsets(exported), self._directory / "export")
-        arguments = [*period_arguments(self._directory), proof, f"--all-matching={query}", "--output=json", *options]
-        arguments.append(f"--erasure-key={KEY.public}")
+        arguments = [*period_arguments(self._directory), *options, f"--erasure-key={KEY.public}"]
         if self._source == "backup":
             code = main(["verify-period", str(stored(self.log, copy)), *arguments])
         else:
@@ -77,8 +87,8 @@ class Audit:
                 write_file(copy, self.log, 0, 12)
                 write_file(copy, self.log, 12)
             code = command.main(["verify", str(copy), *arguments])
-        lines = self._capsys.readouterr().out.splitlines()
-        return code, json.loads(lines[-1]).get("matching") if lines else {}
+        output = self._capsys.readouterr()
+        return code, output.out, output.err
 
 
 @pytest.fixture(params=["backup", "archive"])
@@ -103,6 +113,46 @@ def test_every_omission_is_named(audit: Audit) -> None:
     assert audit.run("user:anna", ANNAS[:1], f"--accept-gap={at(0)}/{at(END)}")[0] == 17
     code, result = audit.run("user:anna", list(PAYLOADS)[:3], "--stream=shop")
     assert (code, result["extra"], result["unparsed"]["count"]) == (0, 1, 0)
+
+
+def test_each_query_is_checked_against_its_own_export_and_streams(
+    audit: Audit, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(matching, "_SHARED_RECORDS", 3)
+    shop = [audit.export("a", ANNAS[:1]), audit.export("b", ANNAS[1:2]), "--all-matching=user:anna", "--stream=shop"]
+    both = [audit.export("both", ANNAS), "--all-matching=user:anna", "--stream=shop", "--stream=hr"]
+    large = [audit.export("large", []), "--all-matching=amount:>100"]  # the other exports contain its match
+    assert audit.verify(*shop, *both)[0] == 0
+
+    code, out, _ = audit.verify(*shop, *large, *both, "--output=json")
+    report = json.loads(out.splitlines()[-1])
+    assert (code, report["matching"]) == (17, None)
+    results = [(export["complete"], export["matches"], export["omitted"]["offsets"]) for export in report["exports"]]
+    assert results == [(True, 2, []), (False, 1, audit.offsets(["shop:large"])), (True, 3, [])]
+    assert report["inconclusive"] == [f"{tmp_path}/large: the evidence omits 1 matching record"]
+    _, out, err = audit.verify(*shop, *large)
+    assert f"export: {tmp_path}/large\n  query: " in out
+    assert "older query version" in err
+
+    _, out, _ = audit.verify(*shop, *both, "--max-gap=1s", "--output=json")  # the period itself is not proved
+    assert not any(export["complete"] for export in json.loads(out.splitlines()[-1])["exports"])
+
+
+def test_options_that_could_belong_to_either_query_are_rejected(audit: Audit) -> None:
+    options = {"P": audit.export("export", ANNAS), "Q": "--all-matching=user:anna", "S": "--stream=shop"}
+    for order in ("PQQ", "PPQQ", "QPQP", "SPQPQ", "PQPSQ", "PQPQP"):
+        assert audit.verify(*(options[letter] for letter in order))[0] == 2, order
+    assert audit.verify(options["S"], options["Q"], options["P"])[0] == 0
+
+
+def test_more_queries_parse_no_more_records(audit: Audit, monkeypatch: pytest.MonkeyPatch) -> None:
+    parse = Mock(wraps=parse_layers)
+    monkeypatch.setattr(events, "parse_layers", parse)
+    export = [audit.export("export", ANNAS), "--all-matching=user:anna"]
+    audit.verify(*export)
+    once = parse.call_count
+    audit.verify(*export * 10)
+    assert parse.call_count == 2 * once > 0
 
 
 def test_records_that_might_match_are_reported_unless_exported(audit: Audit) -> None:

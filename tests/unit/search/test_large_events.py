@@ -123,7 +123,7 @@ def test_the_archive_and_the_auditor_agree(log: SearchedLog, query: str) -> None
     matches, undecided = RESULTS[query]
     assert (ids(offsets), explanation.undecided) == (matches, len(undecided))
 
-    evaluation = Evaluation(Selection(Filter(query=query), ()))
+    evaluation = Evaluation(Selection(Filter(query=query), ()), {})
     blocks = log.store.blocks([range(len(RECORDS))], max_bytes=1 << 30)
     results = [evaluation.matches(block.decode()) for block in blocks]
     assert ids([offset for result in results for offset in result.offsets]) == matches
