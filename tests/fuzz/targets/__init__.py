@@ -20,6 +20,7 @@ EXEMPT = {
     "cli.archive.options.load_policies": "reads each file by auditor.proof_files.read_policy",
     "auditor.exported.read_exported": "reads a file by log.receipt.parse_receipt or wire.evidence.Evidence",
     "security.rfc3161.read_roots": "reads the user's own file with cryptography",
+    "ingest.batch.parse_by_position": "adds IDs to the entries of ingest.batch.parse_batch",
     "search.request.parse_search": "reads a query by query.parser.parse_query",
     "search.scan.parse_scan": "is parse_search, and compiles the user's own regular expressions",
     "auditor.period.matching.parse_selection": "is search.scan.parse_scan",
