@@ -121,35 +121,47 @@ class Job:
         return surveys
 
     def _with_earlier_formats(self, surveys: list[Survey]) -> list[Survey]:
-        """Continue the files as text whose import began that way, because converting them would change their IDs."""
-        if self._uploader is None or self._options.format != "auto":
-            return surveys
-        as_text = self._options._replace(format="lines")
+        """Do not switch between text and events within a file, because that would change its IDs."""
+        options = self._options
+        if self._uploader and options.format == "auto":
+            as_text = options._replace(format="lines")
+            begun = self._begun([survey.file for survey in surveys if not survey.reader.is_plain], as_text)
+            for file in begun:
+                remedy = "to store all of it again as events, use another stream"
+                self._observer.note(f"{name_text(file.name)} continues as text, as it began; {remedy}", path=file.name)
+            return [survey for survey in surveys if survey.file not in begun] + self._check(list(begun), as_text)
+        if self._uploader and options.format == "lines" and options.overlap != "store":
+            begun = self._begun([survey.file for survey in surveys], options._replace(format="auto"))
+            for file in begun:
+                reason = "its first events are already stored, so omit --format lines, or add --overlap=store"
+                self._observer.skip(file.name, f"{reason} to store them again as text", key=file.key)
+            return [survey for survey in surveys if survey.file not in begun]
+        return surveys
+
+    def _begun(self, files: Sequence[LogFile], options: Options) -> dict[LogFile, None]:
+        """Return the files whose import began with these options, in order."""
+        assert self._uploader is not None
         begun: dict[LogFile, None] = {}
 
         def questions() -> Iterator[tuple[LogFile, list[Item]]]:
-            for file in (survey.file for survey in surveys if not survey.reader.is_plain):
-                with suppress(BadFile):
-                    fingerprint = fingerprint_of(file, as_text, now_s=time.time())
+            for file in files:
+                with suppress(BadFile, NoEvents):
+                    fingerprint = fingerprint_of(file, options, now_s=time.time())
                     log = Identities(self._location.source, self._location.directory).next(file, fingerprint).log
+                    reader = Reader(file, options, now_s=time.time())
+                    first = next(hashed(((entry, {}) for entry in reader.entries()), log), None)
+                    if first is None or (options.format == "auto" and reader.is_plain):
+                        continue  # both formats give the same IDs
                     if self._schedule and fingerprint.first and self._schedule.state.prefix(log, if_withheld=True):
                         begun[file] = None
-                    entries = Reader(file, as_text, now_s=time.time()).entries()
-                    if first := next(hashed(((entry, {}) for entry in entries), log), None):
-                        names = self._location.earlier_names(file, may_be_rotated=False)
-                        yield (
-                            file,
-                            [first.item(), numbered(first, log), *(positioned(first, name, 0) for name in names)],
-                        )
+                    names = self._location.earlier_names(file, may_be_rotated=False)
+                    yield file, [first.item(), numbered(first, log), *(positioned(first, name, 0) for name in names)]
 
         with as_unknown_outcome():
             for file, matches in self._uploader.look_up(questions()):
                 if any(match and match.is_exact for match in matches):
                     begun[file] = None
-        for file in begun:
-            remedy = "to store all of it again as events, use another stream"
-            self._observer.note(f"{name_text(file.name)} continues as text, as it began; {remedy}", path=file.name)
-        return [survey for survey in surveys if survey.file not in begun] + self._check(list(begun), as_text)
+        return begun
 
     def _identify(self, log: Sequence[Survey], selected: set[LogFile]) -> list[Plan]:
         """Name the files of one log as if all of its files were being imported, and return them oldest first."""

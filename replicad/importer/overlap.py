@@ -12,6 +12,7 @@ A sample of each file is looked up first, and all of its entries only if that fi
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache, partial
 from pathlib import Path
@@ -107,8 +108,7 @@ class Comparison:
         self.error: BadFile | None = None
         self.has_other_year = False
         self._counts_matches = counts_matches
-        # Any other ID may be reused for different events, and a service may deliver an event in several forms.
-        self._has_unique_ids = "id" not in survey.query and not survey.options.is_scheduled
+        self._has_unique_ids = "id" not in survey.query  # any other ID may be reused for different events
         self._source = next((text for text in survey.query.getall("label") if text.startswith(SOURCE_HEADER)), "")
         self._has_hits = False
         self._aliases: list[Alias] = []
@@ -232,7 +232,8 @@ class Comparison:
         if changed := defaults_of(survey.query).changed_setting(stored=stated(stored), posted=stated(posted)):
             self.error = OtherSettings(
                 f"it was already imported with a different {_OPTIONS.get(changed, f'header {changed[:32]!r}')}, and"
-                " records cannot be changed; use the settings in their headers, or import it into another stream"
+                " records cannot be changed; use the settings in their headers, another --source if it is another"
+                " server's file, or another stream"
             )
         self.has_other_year = stored.get(YEAR_HEADER) != posted.get(YEAR_HEADER)
 
@@ -276,6 +277,8 @@ class Comparison:
         plan = self.plan
         if not self._matches or self._is_due_to_rotation():
             return True
+        if plan.survey.options.is_scheduled and plan.survey.reader.default_ids and self._other_file:
+            return self._matches < COINCIDENCE  # a service may deliver an event again in another form
         if not plan.is_dated:  # such lines recur in every file
             return not (self._is_significant or plan.is_rewritten or 2 * self._matches >= self._entries)
         return not (self._is_significant or self._run or COINCIDENCE * self._matches > self._entries)
@@ -284,6 +287,9 @@ class Comparison:
         """Return whether the matches are in the second in which the log was rotated, and in the previous file."""
         plan = self.plan
         if not self._boundary or plan.previous is None or plan.identity.lookalike:
+            return False
+        # Exports are named by date too, and often begin where the previous one has ended.
+        if not (plan.survey.reader.is_plain and os.path.lexists(name_of(plan.file.path).log)):
             return False
         reader = Reader(plan.previous, plan.survey.options._replace(is_finished=True), now_s=0)
         unexplained = set(self._boundary)
@@ -294,10 +300,9 @@ class Comparison:
         """Describe the matches, or return "" if there are none."""
         if not self._matches:
             return ""
-        origin = f"imported from {self._other_file}" if self._other_file else "erased"
-        return (
-            f"{self._matches:,} of its {number_of(self.plan.survey.entries, 'entry', 'entries')} match those {origin}"
-        )
+        origin = f"such as one from {self._other_file}" if self._other_file else "which are erased"
+        entries = number_of(self.plan.survey.entries, "entry", "entries")
+        return f"the log has records that match {self._matches:,} of its {entries}, {origin}"
 
 
 def _path_in(headers: Mapping[str, str]) -> str:

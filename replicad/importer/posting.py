@@ -194,7 +194,7 @@ class Poster:
             return Fate.STORED
         if self._schedule is None:
             raise BadFile(f"{matches}; {_BOTH_WAYS}")
-        self._note(plan, f"{matches}; {_BOTH_WAYS}")
+        self._note(plan, f"{matches}; they are withheld, and --overlap=skip or --overlap=store settles future ones")
         return Fate.WITHHELD
 
     def _post(self, plans: Sequence[Plan], on_bytes: OnBytes) -> None:

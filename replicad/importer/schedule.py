@@ -176,7 +176,7 @@ class Schedule:
         return CommandRejected(
             f"there is a gap: {'; '.join(problems)}",
             exit_code=ExitCode.STORAGE,
-            remedy=f"to fill it, run {command}; to accept it, use --missed ignore",
+            remedy=f"to store these, run {command}; if the log has them or does not need them, use --missed ignore",
             facts={"missed": len(missed), "withheld": sum(withheld.values())},
         )
 

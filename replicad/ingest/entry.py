@@ -58,10 +58,10 @@ class Flaw(StrEnum):
     def detail(self) -> str:
         """The cause and remedy to report to the sender."""
         return {
-            Flaw.BINARY: "binary data or mixed encodings; send text, optionally compressed with gzip, deflate or zstd",
+            Flaw.BINARY: "binary data or mixed encodings; use text, optionally compressed with gzip, deflate or zstd",
             Flaw.METADATA: "the preceding event's metadata does not fit in headers; send fewer or shorter `fields`",
             Flaw.NOT_JSON: "not valid JSON; fix the sender's output format",
-            Flaw.NO_ARRAY: "no array at each=; fix that pointer",
+            Flaw.NO_ARRAY: "a document lacks the array of events; if you have specified `each`, check it",
             Flaw.NO_EVENT: "expected exactly one `event` member; send bare events to /services/collector/raw",
             Flaw.NO_ID: "an identifying value is missing; check the event and the id= pointers",
             Flaw.NO_STREAM: "stream_from= must select exactly one permitted stream; check the event and the pointer",

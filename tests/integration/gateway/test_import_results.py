@@ -338,6 +338,11 @@ OVERLAPS: dict[str, tuple[dict[str, str], dict[str, str], int]] = {
     "first line removed": ({"app.log": numbered(range(2))}, {"app.log": numbered(range(1, 50))}, 48),
     "next export": ({"1.log": numbered(range(900))}, {"2.log": numbered(range(1800, 898, -1))}, 901),
     "wider export": ({"1.log": numbered(range(5000, 5070))}, {"2.log": numbered(range(20_000))}, 19_930),
+    "export since the last second": (
+        {"e-2025-03-14.log": numbered(range(40))},
+        {"e-2025-03-14.log": numbered(range(40)), "e-2025-03-15.log": numbered(range(39, 80))},
+        40,
+    ),
     "repeated line": ({"1.log": numbered([0, 0])}, {"2.log": numbered([0, 0, 0])}, 1),
     "stack trace": (
         {"1.log": f"{numbered([0])}\tat main\n"},
@@ -360,7 +365,8 @@ def test_overlap_stops_the_file_until_the_user_decides(site: Site, name: str, wa
     assert f"--overlap={way}" in site.load("--allow-undated", code=ExitCode.STORAGE).err
     assert site.count() == total
     if way == "store":  # but the start of an edited log is certainly the same
-        new = sum(text.count("\n") for text in after.values()) - (name == "secret removed")
+        new = sum(text.count("\n") for text in after.values() if text not in before.values())
+        new -= name == "secret removed"
     for _ in range(2):
         site.load("--allow-undated", f"--overlap={way}")
         assert site.count() == total + new
@@ -372,6 +378,29 @@ def test_equal_lines_that_are_evidently_different_events_are_stored(site: Site) 
     site.write({"busy.log.1": numbered([1000, 1001]), "busy.log": numbered([1001, 1002])})
     site.load()
     assert (site.count("health"), site.count("request")) == (2, 4)
+
+
+def test_table_is_not_stored_again_as_text_unasked(site: Site) -> None:
+    table = f"timestamp,user\n{TIME},mira\n2025-03-14T23:00:00Z,bo\n"
+    site.write({"audit.csv": table, "auth.log": WEEK_1})
+    site.load()
+    site.write({"audit.csv": f"{table}{TIME}\n"})
+    assert "omit --format lines" in site.load("--format=lines", code=ExitCode.STORAGE).err
+    assert site.count() == 4
+    site.load("--format=lines", "--overlap=store")
+    assert site.count() == 8
+
+
+def test_scheduled_import_withholds_an_export_in_another_form(site: Site) -> None:
+    options = [f"--state={site.directory}-state", "--modified-since=7d"]
+    site.write({"a.json": okta(*range(9))}, NOW)
+    site.load(*options)
+    site.write({"again.json": okta(0, 9).replace("{", "{ ")}, NOW)
+    site.load(*options)
+    assert site.count() == 11
+    site.write({"b.json": okta(*range(1, 9)).replace("{", "{ ")}, NOW)
+    assert "--missed ignore" in site.load(*options, code=ExitCode.STORAGE).err
+    assert site.count() == 11
 
 
 def test_small_files_share_their_commits(site: Site) -> None:
