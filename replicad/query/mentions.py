@@ -53,7 +53,7 @@ from replicad.query.words import MAX_TEXT_CHARS
 
 _SHORT_QUERY_CHARS = 128  # too few to exceed any limit of the parser
 _NOT_EMPTY = MatchesRegex("?*", "(?s).")
-_OF_KNOWN_SOURCES = (ACTION, "__CURSOR")  # a journal entry has its values in its message
+_OF_KNOWN_SOURCES = (ACTION, "MESSAGE")  # a journal entry has its values in its message
 
 
 @dataclass(frozen=True)
@@ -152,7 +152,7 @@ def _caveats(field: str, tests: Sequence[TextTest], query: Condition, condition:
         exact = all_of([words, shown_lack, place, *unmatched, *parts_without_payload_fields(query)])
         listing = _query_for(exact, supersets=[all_of([words, shown_lack]), words])
         text = f"some JSON records contain the value but lack the field {excerpt(field)!r}; to find them, search for "
-        shared = all_of([words, lacks_field, *unmatched, *parts_without_payload_fields(condition)])
+        shared = all_of([words, Not(in_lines), lacks_field, *unmatched, *parts_without_payload_fields(condition)])
         yield Caveat(HintCode.VALUE_IN_TEXT.hint(text + listing, field=field, query=listing), And((shared, place)))
 
 

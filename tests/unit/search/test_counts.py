@@ -174,7 +174,7 @@ def test_long_list_of_values_is_counted_without_reading_records(log: SearchedLog
 
 
 def test_count_by_field_without_values_is_rejected(log: SearchedLog) -> None:
-    for by in (["a", "b", "c"], [""], ["@time"], ["x" * 300]):
+    for by in (["a", "b", "c", "d"], [""], ["@time"], ["x" * 300]):
         with pytest.raises(BadRequest, match="by "):
             log.count(Filter(), by=by)
 

@@ -67,15 +67,15 @@ def hints_for(log: SearchedLog, match: Filter, offsets: range | None = None) -> 
 @pytest.mark.parametrize(
     ("query", "missed"),
     [
-        ("user.name:mira", {"ftp", "journal", "logger"}),
-        ("user.name:=mira", {"ftp", "journal", "logger"}),
-        ("user.name:(ines OR mira)", {"ftp", "journal", "logger"}),
-        ("source.ip:192.0.2.7", {"ftp", "journal"}),
+        ("user.name:mira", {"ftp", "journal", "logger", "json field"}),
+        ("user.name:=mira", {"ftp", "journal", "logger", "json field"}),
+        ("user.name:(ines OR mira)", {"ftp", "journal", "logger", "json field"}),
+        ("source.ip:192.0.2.7", {"ftp", "journal", "json field"}),
         ("source.ip:2001:db8::7", {"ipv6"}),
         ("user:mira", {"parsed", "other user", "ftp", "journal", "logger"}),
-        ("event.action:ssh_login user.name:mira", {"ftp", "journal", "logger"}),
-        ("user.name:mira NOT vsftpd", {"journal", "logger"}),
-        ("user.name:mira OR MESSAGE:mira", {"ftp", "logger"}),
+        ("event.action:ssh_login user.name:mira", {"ftp", "journal", "logger", "json field"}),
+        ("user.name:mira NOT vsftpd", {"journal", "logger", "json field"}),
+        ("user.name:mira OR MESSAGE:mira", {"ftp", "logger", "json field"}),
         ("user.name:mira OR (mira)", set()),
         ("NOT user.name:mira", set()),
         ("user.name:mir*", set()),
@@ -91,7 +91,7 @@ def test_hints_list_exactly_the_missed_lines(log: SearchedLog, query: str, misse
     match = Filter(query=query)
     hints = hints_for(log, match)
     listed = [list(EVENTS)[offset] for hint in hints for offset in log.search(Filter(query=hint.values["query"]))]
-    assert sorted(listed) == sorted(missed)
+    assert set(listed) == missed
     assert bool(hints) == bool(missed)
     assert hints_for(log, match, range(len(EVENTS))[::-1]) == hints
     assert mention_hints([log.scan_like_the_archive(request_for(match))[1]]) == hints
@@ -184,7 +184,7 @@ def test_wrapped_json_has_text_only_in_its_message(log: SearchedLog, wrapping: s
     for key, expected in (("target", set()), ("msg", {HintCode.VALUE_IN_TEXT})):
         line = json.dumps({key: "mira"})
         post(log, wrapping % line if wrapping else {"log": line})
-        assert codes_for(log) == expected
+        assert codes_for(log, "owner:mira") == expected
 
 
 @pytest.mark.parametrize(

@@ -265,7 +265,7 @@ def test_rounded_index_size_does_not_depend_on_foreign_lengths(tmp_path: Path) -
 
 
 def test_abandoned_grouping_is_not_repeated_and_does_not_shorten_pages(log: SearchedLog) -> None:
-    def slow_failure(*_: object) -> None:
+    def slow_failure(*_: object, **__: object) -> None:
         clock.monotonic.return_value += 60
         raise queries.TooExpensive
 
