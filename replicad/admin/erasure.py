@@ -221,6 +221,7 @@ class Selection:
 
     Attributes:
         pairs: The selected records.
+        derived: The selected records that match only by a derived field. They are not passed to ``show``.
         skipped_reads: The offsets of matching read records, which are selected only with ``include_system``.
         histories: The histories that the searched log spans. Earlier ones may have more records in the archive.
         caveats: The records that need attention, by the reason that they cannot be searched or fully erased.
@@ -234,6 +235,7 @@ class Selection:
         self._time_fields = time_fields_with(())
         self._split_events: set[tuple[str, ...]] = set()  # those of which a part has been read
         self.pairs: set[Pair] = set()
+        self.derived: list[Record] = []
         self.skipped_reads: set[int] = set()
         self.histories: set[str] = set()
         self.caveats = defaultdict[str, Caveat](Caveat)
@@ -279,9 +281,7 @@ class Selection:
         for record in candidate.records:
             if result:
                 self._check_id(record, terms)
-                self._select(record)
-                if terms.need_derived_field(candidate):
-                    self.caveats["derived"].add(record.offset)
+                self._select(record, is_derived=terms.need_derived_field(candidate))
             elif is_erasable(record.id):
                 reason = (candidate.obstacle or "unparsed") if result is None else "near_match"
                 self.caveats[reason].add(record.offset)
@@ -312,7 +312,7 @@ class Selection:
             self.caveats["other_time" if offset in with_other_time else "not_on_nodes"].add(offset)
         await self._add_parts(terms=None)
 
-    def _select(self, record: Record) -> None:
+    def _select(self, record: Record, *, is_derived: bool = False) -> None:
         pair = (record.offset, record.time_ms)
         if record.erased or pair in self.pairs:
             return
@@ -322,7 +322,11 @@ class Selection:
             self.skipped_reads.add(record.offset)
         else:
             self.pairs.add(pair)
-            self._show(record)
+            if is_derived:
+                self.caveats["derived"].add(record.offset)
+                self.derived.append(record)
+            else:
+                self._show(record)
 
     def _note_part(self, record: Record) -> None:
         if key := _event_key(record):

@@ -49,8 +49,7 @@ _CAVEATS = {
     "unparsed": "could not be searched by field; search for the value as a word instead",
     "compressed": "could not be searched because of compression; select any matches with --offset",
     "near_match": "matched only inside a longer word or in another encoding, and will be kept; use --offset to erase",
-    "derived": "matched only by a derived field such as user.name, and will be erased too; to keep those of another "
-    "service, add --stream or one of its own fields",
+    "derived": "matched only by a derived field, and will be erased too; to keep them, narrow the query",
     "other_time": "will not be erased on the nodes, where the time differs; check the time zone and the milliseconds",
     "in_id": "will keep the search terms in the ID or author, which cannot be erased",
     "system": "of replicad's own matched but cannot be erased",
@@ -308,6 +307,10 @@ class _Planner:
             else:
                 await selection.add_listed(offsets, pairs, begin=self.nodes.master.begin)
         with suppress(OutputClosed):
+            if selection.derived:
+                self.output.flush()
+                self.output.note("the following records match only by a field that is derived from their own fields")
+                self.output.records(selection.derived, zone=zone)
             self.output.flush()
         return selection
 

@@ -205,7 +205,7 @@ def unknown_field_hint(field: pb.UnknownField, *, which: str = "newest") -> Hint
     elif similar:
         text += f"; similar fields: {similar}"
     else:
-        text += "; check the spelling, or use double quotes to search for text that contains a colon"
+        text += "; check the spelling and the streams, or use double quotes to search for text that contains a colon"
     return HintCode.UNKNOWN_FIELD.hint(text, field=field.name, searched_records=field.searched_records)
 
 

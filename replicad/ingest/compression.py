@@ -120,7 +120,9 @@ class Decompressor:
         try:
             piece = self._member.step(self._unread)
         except (zlib.error, zstd.ZstdError) as exc:
-            raise BadRequest(f"the data is not valid {self.coding}; check that it is complete and in this format") from exc
+            raise BadRequest(
+                f"the data is not valid {self.coding}; check that it is complete and in this format"
+            ) from exc
         if self._member.is_complete:
             self._member = None
         return piece

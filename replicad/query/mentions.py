@@ -4,7 +4,7 @@ A line *mentions* a value if it contains the value's words, but lacks the field 
 needs no knowledge of the line's format. Lines are payloads that are not JSON, and the messages of JSON envelopes. There
 is a caveat for each field and each of these places, so that its hint can give a short query for exactly those lines.
 
-The common fields promise an answer across all sources, so for those, the JSON of an unknown source is another place.
+The common fields promise an answer across all sources, so for those, the other fields of JSON are another place.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from replicad.query.conditions import (
     signed_leaves_of,
 )
 from replicad.query.event import FORMAT, is_builtin_field
-from replicad.query.formats.common import ACTION, ADDRESS, USER
+from replicad.query.formats.common import ADDRESS, USER
 from replicad.query.formats.json_objects import JSON
 from replicad.query.formats.layers import COMPUTED_FIELDS, LINE_FIELDS, MESSAGE_FIELDS, parse_layers
 from replicad.query.hints import Hint, HintCode
@@ -53,7 +53,7 @@ from replicad.query.words import MAX_TEXT_CHARS
 
 _SHORT_QUERY_CHARS = 128  # too few to exceed any limit of the parser
 _NOT_EMPTY = MatchesRegex("?*", "(?s).")
-_OF_KNOWN_SOURCES = (ACTION, "MESSAGE")  # a journal entry has its values in its message
+_IS_NOT_JOURNAL = Not(HasField("MESSAGE"))  # a journal entry has its values in its message
 
 
 @dataclass(frozen=True)
@@ -148,7 +148,7 @@ def _caveats(field: str, tests: Sequence[TextTest], query: Condition, condition:
         text = f"some text lines contain the value but lack the field {excerpt(field)!r}; to find them, search for "
         yield Caveat(HintCode.VALUE_IN_TEXT.hint(text + listing, field=field, query=listing), And((shared, place)))
     if field in (USER, ADDRESS):
-        place = all_of([HasValue(FORMAT, Equals(JSON)), *(Not(HasField(name)) for name in _OF_KNOWN_SOURCES)])
+        place = all_of([HasValue(FORMAT, Equals(JSON)), _IS_NOT_JOURNAL])
         exact = all_of([words, shown_lack, place, *unmatched, *parts_without_payload_fields(query)])
         listing = _query_for(exact, supersets=[all_of([words, shown_lack]), words])
         text = f"some JSON records contain the value but lack the field {excerpt(field)!r}; to find them, search for "

@@ -88,5 +88,25 @@ SAMPLES: list[tuple[Any, str]] = [
         {"Request ID": "1", "Username": "mira", "IP address": IP, "Status": "Interrupted"},
         f"mira {IP} Sign-in activity -",
     ),
+    ({"detail": {**TRAIL, "sourceIPAddress": f"::ffff:{IP}"}}, f"- {IP} ListBuckets success"),
+    ({**TRAIL, "sourceIPAddress": "2001:DB8:0:0:0:0:0:07"}, "- 2001:db8::7 ListBuckets success"),
+    (
+        {**TRAIL, "additionalEventData": {"UserName": "mira"}, "responseElements": {"PasswordUpdated": "Failure"}},
+        f"mira {IP} ListBuckets failure",
+    ),
+    ({"properties": {"log": _KUBERNETES}}, f"mira {IP} get -"),
+    *(({"actor": "mira", "action": "git.clone", key: "a"}, "mira - git.clone -") for key in ("repo", "business")),
+    ({"actor": "mira", "action": "repo.create", "actor_location": {"country_code": "DE"}}, "mira - repo.create -"),
+    *(
+        (
+            {"id": {"applicationName": "login"}, "events": [{"name": name, "parameters": [{"value": "failed"}]}]},
+            f"- - {name} {outcome}",
+        )
+        for name, outcome in (("login_verification", "failure"), ("rename", "-"))
+    ),
+    (
+        {"callerIpAddress": IP, "operationName": "Delete", "resultType": "Start", "identity": {"claims": {"appid": 7}}},
+        f"7 {IP} Delete -",
+    ),
     ({"user": "mira", "ip": IP, "action": "login"}, "- - - -"),
 ]

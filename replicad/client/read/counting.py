@@ -293,7 +293,7 @@ def selection_of(
         if not request.by:
             raise BadRequest("new_since requires a field whose values can be new; specify it with `by`")
         if match.since_ms >= new_since_ms:
-            raise BadRequest("every value would be new, because `since` is not before `new_since`; search further back")
+            raise BadRequest("every value would be new, because the time range starts too late; search further back")
         request.seen = True
     is_open_ended = is_current and match.since_ms and not request.HasField("before_offset")
     ranks = _kept_ranks(top=top, rarest=rarest, has_field=bool(request.by))
@@ -468,7 +468,8 @@ class CountTotals:
         if kept.new_since_ms is not None:
             old = {values for (_, values), (first_ms, _) in self._seen.items() if first_ms < kept.new_since_ms}
             ranking = [values for values in ranking if values not in old and any(value is not None for value in values)]
-            explanation = with_hints(explanation, [_look_back_hint(request, kept.new_since_ms, earliest_ms)])
+            hint = _look_back_hint(request, kept.new_since_ms, earliest_ms, has_new=bool(ranking))
+            explanation = with_hints(explanation, [hint])
         rows = self.rows(ranking[kept.ranks])
         by = tuple(request.by)
         if kept.filled_until_ms is not None and not by and (periods := count_periods(request)):
@@ -578,10 +579,12 @@ def _period_numbers(periods: Periods, rows: Sequence[CountRow], match: Filter, *
     return range(periods.number_at(min(ends_ms)), periods.number_at(max(*ends_ms, last_ms)) + 1)
 
 
-def _look_back_hint(request: pb.CountRequest, new_since_ms: int, earliest_ms: int | None) -> Hint:
+def _look_back_hint(request: pb.CountRequest, new_since_ms: int, earliest_ms: int | None, *, has_new: bool) -> Hint:
     since_ms = Filter.decode(request.filter).since_ms
     start = time_text(since_ms) if since_ms else "the start of the searched records"
     text = f"new means first seen since {time_text(new_since_ms)}; the search looked back to {start}"
+    if not has_new:
+        text = f"no value is new: {text}"
     if earliest_ms is None:
         return HintCode.LOOK_BACK.hint(text)
     text += f", and its earliest match is at {time_text(earliest_ms)}"

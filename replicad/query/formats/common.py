@@ -3,7 +3,7 @@
 The fields have the meaning that the Elastic Common Schema gives them. To support another service, add a row to SOURCES
 and a sample to tests/support/known_sources.py.
 
-Scans assume that a user's name or an address occurs in the payload, ignoring case, and so does the last part of a
+Scans assume that a user's name or an IPv4 address occurs in the payload, ignoring case, and so does the last part of a
 source's first required field.
 """
 
@@ -13,7 +13,7 @@ import re
 from collections.abc import Sequence
 from typing import NamedTuple
 
-from replicad.query.addresses import is_address
+from replicad.query.addresses import is_address, parse_address
 from replicad.query.formats.parsed import Fields, Values, endpoint_fields
 
 USER = "user.name"
@@ -26,6 +26,10 @@ SUCCESS = "success"
 FAILURE = "failure"
 UNKNOWN = ""
 
+_HIDDEN = "HIDDEN_DUE_TO_SECURITY_REASONS"
+_CONSOLE_EVENTS = ("ConsoleLogin", "CheckMfa", "SwitchRole", "ExitRole", "PasswordUpdated", "PasswordRecoveryCompleted")
+_CLAIMS = "identity.claims.http://schemas.xmlsoap.org/ws/2005/05/identity/claims"
+
 
 class Rule:
     """Applies if a value of ``field`` matches ``pattern``.
@@ -33,10 +37,11 @@ class Rule:
     The result is ``value`` if that is given, or else the pattern's group, or else the field's value.
     """
 
-    __slots__ = ("field", "match", "value")
+    __slots__ = ("field", "match", "pattern", "value")
 
     def __init__(self, field: str, pattern: str = ".+", value: str | None = None) -> None:
         self.field = field
+        self.pattern = pattern
         self.match = re.compile(pattern, re.DOTALL).fullmatch
         self.value = value
 
@@ -63,23 +68,18 @@ def _by_error_code(field: str) -> tuple[Rule, ...]:
     return Rule(field, "0", SUCCESS), Rule(field, "500(?:58|72|74|76|79)|50140", UNKNOWN), Rule(field, r"\d+", FAILURE)
 
 
-def _entra(prefix: str) -> tuple[Source, ...]:
-    """Return the sign-ins and the audit log, as in Microsoft Graph or below ``properties.`` in Azure Monitor."""
-    sign_in = Source(
-        (f"{prefix}createdDateTime", f"{prefix}status.errorCode"),
-        user=[f"{prefix}userPrincipalName", f"{prefix}servicePrincipalName"],
-        address=[f"{prefix}ipAddress", "callerIpAddress"],
-        action=[Rule(f"{prefix}createdDateTime", value="Sign-in activity")],
-        outcome=_by_error_code(f"{prefix}status.errorCode"),
-    )
-    audit = Source(
-        (f"{prefix}activityDisplayName", f"{prefix}activityDateTime"),
-        user=[f"{prefix}initiatedBy.user.userPrincipalName", f"{prefix}initiatedBy.app.displayName"],
-        address=[f"{prefix}initiatedBy.user.ipAddress", "callerIpAddress"],
-        action=[f"{prefix}activityDisplayName"],
-        outcome=[Rule(f"{prefix}result", "success", SUCCESS), Rule(f"{prefix}result", "failure|timeout", FAILURE)],
-    )
-    return sign_in, audit
+def _below(prefix: str, source: Source) -> Source:
+    """Return the source whose events are nested in those of a delivery service."""
+
+    def moved(rules: Sequence[Rule | str]) -> list[Rule | str]:
+        return [
+            prefix + rule if isinstance(rule, str) else Rule(prefix + rule.field, rule.pattern, rule.value)
+            for rule in rules
+        ]
+
+    required = tuple(prefix + name for name in source.required)
+    address = [prefix + name for name in source.address]
+    return Source(required, moved(source.user), address, moved(source.action), moved(source.outcome))
 
 
 def _by_arn(field: str) -> tuple[Rule, ...]:
@@ -92,39 +92,68 @@ def _by_arn(field: str) -> tuple[Rule, ...]:
     )
 
 
-_GITHUB = Source(("_document_id", "action"), user=["actor"], address=["actor_ip"], action=["action"])
+_CLOUDTRAIL = Source(
+    ("eventSource", "eventName"),
+    user=[
+        Rule("userIdentity.type", "Root", "root"),  # its userName is the account's alias
+        Rule("userIdentity.userName", _HIDDEN, UNKNOWN),
+        "userIdentity.userName",
+        *_by_arn("userIdentity.arn"),
+        "userIdentity.sessionContext.sessionIssuer.userName",
+        Rule("additionalEventData.UserName", f"(?!{_HIDDEN}).+"),  # a sign-in to IAM Identity Center
+        "userIdentity.onBehalfOf.userId",
+        "userIdentity.invokedBy",
+        "userIdentity.accountId",
+    ],
+    address=["sourceIPAddress"],
+    action=["eventName"],
+    outcome=[
+        Rule("errorCode", value=FAILURE),
+        Rule("errorMessage", value=FAILURE),
+        *(
+            Rule(field, result, result.lower())
+            for field in (
+                *(f"responseElements.{name}" for name in _CONSOLE_EVENTS),
+                *(f"serviceEventDetails.{name}" for name in ("CredentialVerification", "UserAuthentication")),
+            )
+            for result in ("Success", "Failure")
+        ),
+        Rule("eventType", "AwsConsoleSignIn|AwsServiceEvent|AwsCloudTrailInsight", UNKNOWN),
+        Rule("eventName", "ConsoleLogin", UNKNOWN),
+        Rule("eventName", value=SUCCESS),  # an API call that has failed has an error code
+    ],
+)
+_KUBERNETES = Source(
+    ("auditID", "verb"),
+    user=["user.username"],
+    address=["sourceIPs"],
+    action=["verb"],
+    outcome=_by_status("responseStatus.code"),
+)
+_ENTRA_SIGN_IN = Source(
+    ("createdDateTime", "status.errorCode"),
+    user=["userPrincipalName", "servicePrincipalName"],
+    address=["ipAddress"],
+    action=[Rule("createdDateTime", value="Sign-in activity")],
+    outcome=_by_error_code("status.errorCode"),
+)
+_ENTRA_AUDIT = Source(
+    ("activityDisplayName", "activityDateTime"),
+    user=["initiatedBy.user.userPrincipalName", "initiatedBy.app.displayName"],
+    address=["initiatedBy.user.ipAddress"],
+    action=["activityDisplayName"],
+    outcome=[Rule("result", "success", SUCCESS), Rule("result", "failure|timeout", FAILURE)],
+)
+
+
+def _in_azure_monitor(source: Source) -> Source:
+    nested = _below("properties.", source)
+    return nested._replace(address=[*nested.address, "callerIpAddress"])
+
 
 SOURCES = (
-    Source(  # CloudTrail
-        ("eventSource", "eventName"),
-        user=[
-            Rule("userIdentity.type", "Root", "root"),  # its userName is the account's alias
-            Rule("userIdentity.userName", "HIDDEN_DUE_TO_SECURITY_REASONS", UNKNOWN),
-            "userIdentity.userName",
-            *_by_arn("userIdentity.arn"),
-            "userIdentity.sessionContext.sessionIssuer.userName",
-            "userIdentity.onBehalfOf.userId",
-            "userIdentity.invokedBy",
-            "userIdentity.accountId",
-        ],
-        address=["sourceIPAddress"],
-        action=["eventName"],
-        outcome=[
-            Rule("errorCode", value=FAILURE),
-            Rule("errorMessage", value=FAILURE),
-            *(
-                Rule(field, result, result.lower())
-                for field in (
-                    *(f"responseElements.{name}" for name in ("ConsoleLogin", "CheckMfa", "SwitchRole", "ExitRole")),
-                    *(f"serviceEventDetails.{name}" for name in ("CredentialVerification", "UserAuthentication")),
-                )
-                for result in ("Success", "Failure")
-            ),
-            Rule("eventType", "AwsConsoleSignIn|AwsServiceEvent|AwsCloudTrailInsight", UNKNOWN),
-            Rule("eventName", "ConsoleLogin", UNKNOWN),
-            Rule("eventName", value=SUCCESS),  # an API call that has failed has an error code
-        ],
-    ),
+    _CLOUDTRAIL,
+    _below("detail.", _CLOUDTRAIL),  # EventBridge
     Source(  # S3 access logs
         ("aws.s3.operation",),
         user=[*_by_arn("aws.s3.requester"), "aws.s3.requester"],
@@ -145,13 +174,8 @@ SOURCES = (
         action=["action"],
         outcome=[Rule("action", "ACCEPT", SUCCESS), Rule("action", "REJECT", FAILURE)],
     ),
-    Source(  # Kubernetes
-        ("auditID", "verb"),
-        user=["user.username"],
-        address=["sourceIPs"],
-        action=["verb"],
-        outcome=_by_status("responseStatus.code"),
-    ),
+    _KUBERNETES,
+    _below("properties.log.", _KUBERNETES),  # AKS
     Source(  # Okta
         ("published", "eventType"),
         user=[Rule("actor.alternateId", "(?!unknown$).+"), Rule("actor.displayName", "(?!unknown$).+")],
@@ -159,14 +183,25 @@ SOURCES = (
         action=["eventType"],
         outcome=[Rule("outcome.result", "SUCCESS|ALLOW", SUCCESS), Rule("outcome.result", "FAILURE|DENY", FAILURE)],
     ),
-    _GITHUB,
-    _GITHUB._replace(required=("org", "action", "actor", "created_at")),
+    *(  # GitHub, whose exports, streams and Git events have different fields
+        Source(required, user=["actor"], address=["actor_ip"], action=["action"])
+        for required in (
+            ("_document_id", "action"),
+            *(("actor", "action", other) for other in ("org", "repo", "business", "actor_location.country_code")),
+        )
+    ),
     Source(  # Google Workspace
         ("id.applicationName", "events.name"),
         user=["actor.email", "actor.key"],
         address=["ipAddress"],
         action=["events.name"],
-        outcome=[Rule("events.name", "login_failure", FAILURE), Rule("events.name", "login_success", SUCCESS)],
+        outcome=[
+            Rule("events.name", "login_failure", FAILURE),
+            Rule("events.name", "login_success", SUCCESS),
+            Rule("events.name", "(?!login_(?:challenge|verification)$).*", UNKNOWN),
+            Rule("events.parameters.value", r"Challenge Failed\.?|failed|incorrect_answer_entered", FAILURE),
+            Rule("events.parameters.value", r"Challenge Passed\.?|passed", SUCCESS),
+        ],
     ),
     Source(  # Google Cloud
         ("protoPayload.methodName",),
@@ -189,13 +224,22 @@ SOURCES = (
         action=["Operation"],
         outcome=[
             Rule("Operation", "UserLoginFailed", FAILURE),  # its ResultStatus describes the HTTP request
-            Rule("LogonError", "(?!None$).+", UNKNOWN),
+            Rule("LogonError", "(?!None$).+", FAILURE),
             Rule("ResultStatus", "(?i)succeeded|success|true", SUCCESS),
             Rule("ResultStatus", "(?i)failed|failure|false", FAILURE),
         ],
     ),
-    *_entra(""),
-    *_entra("properties."),
+    _ENTRA_SIGN_IN,
+    _ENTRA_AUDIT,
+    _in_azure_monitor(_ENTRA_SIGN_IN),
+    _in_azure_monitor(_ENTRA_AUDIT),
+    Source(  # Azure's activity log, and other records in Azure Monitor's common schema
+        ("callerIpAddress", "operationName"),
+        user=[f"{_CLAIMS}/upn", f"{_CLAIMS}/name", "identity.claims.appid", "properties.userPrincipalName"],
+        address=["callerIpAddress"],
+        action=["operationName"],
+        outcome=[Rule("resultType", "Success|Succeeded", SUCCESS), Rule("resultType", "Failure|Failed", FAILURE)],
+    ),
     Source(  # Entra sign-ins in Log Analytics
         ("ResultType", "UserPrincipalName"),
         user=["UserPrincipalName"],
@@ -250,8 +294,12 @@ def _address(names: Sequence[str], fields: Fields) -> Values:
     for name in names:
         if name in fields:
             text = fields[name][-1]  # in a list of proxies, the client can forge all but the last
-            if is_address(text):
-                return (text,)
-            if with_port := endpoint_fields(text).get(ADDRESS):
-                return with_port
+            for address in (text,) if is_address(text) else endpoint_fields(text).get(ADDRESS, ()):
+                return (_canonical(address) if ":" in address else address,)
     return ()
+
+
+def _canonical(address: str) -> str:
+    """Spell an IPv6 address in one way, so that counts have one row for it."""
+    canonical = str(parse_address(address))
+    return address if "%" in address or ("." in canonical and canonical not in address) else canonical

@@ -33,7 +33,7 @@ from replicad.query.event import (
     is_builtin_field,
     may_be_cut,
 )
-from replicad.query.formats.common import COMMON_FIELDS, SOURCE_KEYS
+from replicad.query.formats.common import ADDRESS, COMMON_FIELDS, SOURCE_KEYS
 from replicad.query.formats.json_objects import JSON
 from replicad.query.formats.layers import COMPUTED_FIELDS, LINE_FIELDS
 from replicad.query.regexes import compile_bytes_regex
@@ -202,7 +202,8 @@ def _field_prefilter(field: str, in_value: Sequence[str], *, is_line: bool = Fal
     if field in COMMON_FIELDS or any(name.startswith(f"{field}.") for name in COMMON_FIELDS):
         prefilters += [partial(_in_payloads, [f'{key}"'.encode()]) for key in SOURCE_KEYS]
     in_payloads: Prefilter = partial(_through_any, prefilters)
-    if not field.endswith(COMPUTED_FIELDS):  # a name that is already taken gets a prefix
+    may_be_respelled = field == ADDRESS and "." not in "".join(in_value)  # a derived IPv6 address is canonical
+    if not (field.endswith(COMPUTED_FIELDS) or may_be_respelled):  # a name that is already taken gets a prefix
         with_value = partial(_with_runs, _runs_in(" ".join(in_value).encode(errors="replace").lower()))
         in_payloads = partial(_through_all, [with_value, in_payloads])
     return partial(_through_any, [in_headers, in_payloads])

@@ -15,6 +15,7 @@ from replicad.dev import DevCluster
 from replicad.ingest.entry import Entry, SenderIdentity, messages_of
 from replicad.query.formats.parsed import MAX_PARSED_BYTES
 from tests.support.commandline import CommandLine
+from tests.support.known_sources import TRAIL
 from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.programs import ROOT
 from tests.support.waiting import PATIENCE_S
@@ -59,6 +60,16 @@ def test_unsearchable_records_are_reported_and_never_selected(cluster: DevCluste
     client.post("the first part has expired", id="opaque:event.2", headers={"part": "2/2"})
     for query in ("user:bo", "NOT user:bo"):
         assert preview(cluster, query, "--stream", "opaque") == ([], {"unparsed": 2, "compressed": 1, "incomplete": 1})
+
+
+def test_derived_matches_come_last(cluster: DevCluster, client: Client) -> None:
+    events = [
+        {**TRAIL, "userIdentity": {"userName": "di"}},
+        {"user": {"name": "di"}},
+        {"event.action": "a", "by": "di"},
+    ]
+    derived, own, _ = (client.post(json.dumps(event), stream="derived").offset for event in events)
+    assert preview(cluster, "user.name:di", "--stream", "derived") == ([own, derived], {"derived": 1, "unparsed": 1})
 
 
 def test_near_matches_are_reported(cluster: DevCluster, client: Client) -> None:
