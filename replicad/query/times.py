@@ -34,6 +34,10 @@ _NS_DIGITS = (9, 6, 3, 0)  # the powers of ten that convert s, ms, µs and ns to
 
 MONTHS = ("Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec")
 MONTH = f"(?:{'|'.join(MONTHS)})"  # a regex
+#: The halves of the day in English and Spanish, and then in Greek, Chinese, Japanese, Korean and Turkish.
+LATIN_HALF = r"(?i:[ap]m|[ap]\.[ \xa0\u202f]?m\.)"
+_OTHER_PM = ("μμ", "μ.μ.", "下午", "午後", "오후", "ÖS")
+OTHER_HALF = f"(?:{'|'.join(map(re.escape, ('πμ', 'π.μ.', '上午', '午前', '오전', 'ÖÖ', *_OTHER_PM)))})"
 _NUMBER = re.compile(r"(\d++)(?:\.(\d++))?(?:[eE]\+?(\d\d?))?", re.ASCII)
 _YEAR_FIRST = re.compile(
     r"""
@@ -62,13 +66,13 @@ _MONTH_FIRST = re.compile(
 )
 #: The spellings of a time of day that _YEAR_FIRST leaves out, so that it stays fast.
 _UNCOMMON_CLOCK = re.compile(
-    r"""
-    (?P<date> [\d/-]{10} ) [T ] (?P<hour> \d\d? ) (?P<minute> :\d\d )
+    rf"""
+    (?P<date> [\d/-]{{10}} ) [T ] (?P<hour> \d\d? ) (?P<minute> :\d\d )
     (?: (?P<second> :\d\d ) (?: [.,:] (?P<fraction> \d++ ) )? )?
-    (?: [ \xa0\u202f]*+ (?P<half> [AaPp] ) (?: [Mm] | \.[Mm]\. ) )?
+    (?: [ \xa0\u202f]*+ (?P<half> {LATIN_HALF} | {OTHER_HALF} ) )?
     (?:
-        [ ]*+ [(\[]? (?= Z | UT | GMT | [+-]\d ) (?P<utc> Z | UTC? | GMT )?
-        (?: [ ]? (?P<sign> [+-] ) (?P<offset_hour> \d\d? ) (?: :? (?P<offset_minute> \d\d ) )? )?
+        [ ]*+ [(\[]? (?= Z | UT | GMT | [+\u2212-]\d ) (?P<utc> Z | UTC? | GMT )?
+        (?: [ ]? (?P<sign> [+\u2212-] ) (?P<offset_hour> \d\d? ) (?: :? (?P<offset_minute> \d\d ) )? )?
         (?: [)\]] | [ ] \( [A-Za-z ]++ \) )?  # JavaScript appends the zone's description
     )?
     """,
@@ -236,18 +240,24 @@ def _parse_uncommon(value: str) -> tuple[int, bool] | None:
     return None
 
 
+def is_afternoon(half: str) -> bool:
+    """Return whether a match of LATIN_HALF or OTHER_HALF means PM."""
+    return half[0] in "Pp" or half in _OTHER_PM
+
+
 def _with_iso_clock(match: re.Match[str]) -> str | None:
     """Rewrite a match of _UNCOMMON_CLOCK in ISO format, or return None if its hour contradicts its AM or PM."""
     hour = int(match["hour"])
     if match["half"]:
-        is_pm = match["half"] in "Pp"
+        is_pm = is_afternoon(match["half"])
         if 1 <= hour <= _NOON:
             hour = hour % _NOON + (_NOON if is_pm else 0)
         elif is_pm != (hour > _NOON):
             return None
     zone = "Z" if match["utc"] else ""
     if match["sign"]:
-        zone = f"{match['sign']}{match['offset_hour']:0>2}:{match['offset_minute'] or '00'}"
+        sign = "+" if match["sign"] == "+" else "-"
+        zone = f"{sign}{match['offset_hour']:0>2}:{match['offset_minute'] or '00'}"
     return f"{match['date']}T{hour:02}{match['minute']}{match['second'] or ':00'}.{match['fraction'] or 0}{zone}"
 
 

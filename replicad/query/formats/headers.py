@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 
 from replicad.query.formats.parsed import IN_QUOTES, TEXT, Parsed, fields_from, unique_fields
-from replicad.query.times import MONTH
+from replicad.query.times import LATIN_HALF, MONTH, OTHER_HALF
 
 PROGRAM = "process.name"
 REPEATED = "log.syslog.repeated"
@@ -26,24 +26,29 @@ _ABBREVIATION = (
 _AREA = (
     "Africa|America|Antarctica|Arctic|Asia|Atlantic|Australia|Brazil|Canada|Chile|Etc|Europe|Indian|Mexico|Pacific|US"
 )
-_ZONE_NAME = rf"""(?:
+ZONE_NAME = rf"""(?:
     (?: UTC? | GMT | {_ABBREVIATION} ) (?: [+-]\d\d?(?::?\d\d)? | [ ][+-]\d\d:?\d\d )?
   | (?:{_AREA}) / [\w/+-]{{1,32}}+
   | (?: [A-Z][a-z.]{{1,16}}+ [ ] ){{1,3}} (?:Standard|Daylight|Summer) [ ] Time
 )"""
 _WORD_END = r"(?![\w=/]|[.-]\w)"  # "pm-1" and "DST=" are other words
-_HALF = rf"(?> [ \xa0\u202f]{{0,2}} (?i:[ap]m|[ap]\.m\.) (?: {_WORD_END} | (?=-\d\d:?\d\d) ) | )"
-_ZONE = rf"""(?>
-    Z | [ ]{{0,2}} (?: {_OFFSET}\b | [+-]\d:\d\d\b | {_ZONE_NAME}{_WORD_END} | Z(?!\S) | [(\[]{_ZONE_NAME}[)\]] ) |
+HALF_SUFFIX = rf"""
+    [ \xa0\u202f]{{0,2}} (?: {LATIN_HALF} (?: {_WORD_END} | (?=-\d\d:?\d\d) ) | {OTHER_HALF} (?![^\s\]:,|]) )
+"""
+ZONE_SUFFIX = rf"""(?:
+    Z | [ ]{{0,2}} (?: {_OFFSET}\b | [+-]\d:\d\d\b | \u2212\d\d:?\d\d\b | {ZONE_NAME}{_WORD_END} | Z(?!\S)
+                     | [(\[]{ZONE_NAME}[)\]] )
 )"""
+_HALF = rf"(?> {HALF_SUFFIX} | )"
+_ZONE = rf"(?> {ZONE_SUFFIX} | )"
 _YEAR = rf"[ ]{{1,2}} (?:19|20)\d\d (?: {_WORD_END} | (?=-\d\d:?\d\d) )"
-_NO_SUFFIX = r"(?= [ ] (?: (?![ap]\.?m) [a-z] | INFO | WARN | ERROR | DEBUG ) )"  # a shortcut for most lines
+_NO_SUFFIX = r"(?= [ ] (?: (?![ap][.m]) [a-z] | INFO | WARN | ERROR | DEBUG ) )"  # a shortcut for most lines
 _SUFFIX = rf"(?> {_NO_SUFFIX} | {_HALF} {_ZONE} )"
 _SUFFIX_WITH_YEAR = rf"(?> {_HALF} (?: {_YEAR} {_ZONE} | {_ZONE} (?:{_YEAR})? ) )"
 
 # A host can be named like a suffix. In the traditional syslog format, the word before the tag is always the host. After
 # other timestamps, it takes a lowercase name and a process ID to outweigh the suffix.
-_TAG = rf"(?!{_LEVEL}:|{_ZONE_NAME}:) [A-Za-z/(] [^\s\[\]:=]*+ (?:\[\d++\])? :"
+_TAG = rf"(?!{_LEVEL}:|{ZONE_NAME}:) [A-Za-z/(] [^\s\[\]:=]*+ (?:\[\d++\])? :"
 _FACILITY = r"<? \w++ \. (?:emerg|alert|crit|err|warn|warning|notice|info|debug) >? [ ]"  # added by BusyBox and BSD
 _BSD_HOST = rf"(?= [ ]++ (?!UTC|GMT) [A-Za-z][\w.-]*+ (?: \[\d++\]: | [ ]++ (?: {_TAG} | {_FACILITY} ) ) )"
 _SYSLOG_SUFFIX = rf"(?> (?= [ ][ap]m[ ][\w/.-]++\[\d++\]: ) | {_SUFFIX} )"
