@@ -17,7 +17,7 @@ from multidict import MultiDict
 from replicad.client.lines.defaults import yearless_day
 from replicad.importer.exports import document_of
 from replicad.importer.options import Options, defaults_of
-from replicad.importer.spelling import Spelling, Unreadable
+from replicad.importer.spelling import Spelling, Unreadable, check_continuation
 from replicad.importer.time_fields import TimeField, event_of
 from replicad.importer.years import YearlessDays
 from replicad.ingest.dating import EVENT_TIME_KEY, SEARCHED_BYTES, TIMESTAMP
@@ -109,12 +109,12 @@ class Times:
             self._last_time = ""
             return ""
         text = text or self.timestamp_of(entry)
-        if text:
-            stated = self._read(text, entry)
-        elif self.last and not entry.is_json and not entry.flaw:
-            self._last_time = self.last_time(self._last_headers)
-            stated = self._last_time
-        else:
+        try:
+            stated = self._read(text, entry) if text else self._inherited(entry)
+        except Unreadable as exc:
+            if not self._options.allows_undated:
+                raise
+            self.doubt = self.doubt or str(exc)
             stated = ""
         self.stated += bool(stated)
         self.undated += not stated
@@ -134,18 +134,20 @@ class Times:
             return self._clock.field.text_in(document_of(entry.payload)) if self._clock.field else ""
         return self._spelling.in_line(entry.payload) if _MAY_HAVE_TIME.search(entry.payload, 0, SEARCHED_BYTES) else ""
 
+    def _inherited(self, entry: Entry) -> str:
+        """Return the time of the event that a line continues, or "". Raises Unreadable."""
+        if not self.last or entry.is_json or entry.flaw:
+            return ""
+        check_continuation(entry.payload)
+        self._last_time = self.last_time(self._last_headers)
+        return self._last_time
+
     def _read(self, text: str, entry: Entry) -> str:
         if self._clock.doubt:
             return ""
         field = self._clock.field
         zone = field.zone_in(document_of(entry.payload) if field.zone else {}) if field else ""
-        try:
-            stated = self._spelling.read(text, zone=zone)
-        except Unreadable as exc:
-            if not self._options.allows_undated:
-                raise
-            self.doubt = self.doubt or str(exc)
-            return ""
+        stated = self._spelling.read(text, zone=zone)
         self._count((time_ns(stated, self._zone_name) or 0) // NS_PER_MS)
         self.last = entry
         self._last_time = stated
