@@ -19,6 +19,7 @@ from typing import NamedTuple
 from replicad.importer.files import BadFile
 from replicad.importer.listener import number_of, quoted
 from replicad.importer.rotation import ANY_TIME
+from replicad.importer.spelling import find_in_line
 from replicad.ingest import FILE
 from replicad.ingest.entry import Entry
 
@@ -39,13 +40,16 @@ _VALUE = re.compile(r"[-+]?[\d.,:/ -]+")  # a number, date or address rather tha
 _PLAIN_NAME = re.compile(r" ?(?:[^\W\d]|@)[\w .@()\[\]/#%?€$£-]{0,63}")
 #: These describe a Microsoft 365 search rather than its events, and differ between exports.
 _SEARCH_COLUMNS = ("ResultIndex", "ResultCount", "RunspaceId")
+#: Windows Event Viewer's header after "Level" or "Keywords". It omits the name of the last column, the message.
+_EVENT_VIEWER = ["Date and Time", "Source", "Event ID", "Task Category"]
 
 
 class Table(NamedTuple):
-    """The layout of a file: its delimiter, and the number of lines above its header row."""
+    """The layout of a file: its delimiter, the number of lines above its header row, and whether --format says CSV."""
 
     delimiter: str
     title_lines: int
+    is_certain: bool
 
 
 class _Row(NamedTuple):
@@ -70,7 +74,7 @@ def find_table(name: str, start: str, *, is_certain: bool) -> Table | None:
         is_certain: The user has stated that the file is a table.
 
     Raises:
-        BadFile: The file is named like a table, but has no header row.
+        BadFile: The file is named like a table, but has no header row, or has data above it.
     """
     if not start.strip() or (start.lstrip().startswith(("{", "[")) and not is_certain):
         return None
@@ -85,17 +89,28 @@ def find_table(name: str, start: str, *, is_certain: bool) -> Table | None:
     if delimiter and (len(headers[delimiter].cells) > 1 or is_single_column):
         header = headers[delimiter]
         if is_named or _is_evident(header, layouts[delimiter]):
-            return Table(delimiter, header.lines_before)
+            _check_titles(layouts[delimiter][: layouts[delimiter].index(header)])
+            return Table(delimiter, header.lines_before, is_certain)
     if is_certain:
         first_rows = {delimiter: rows[0] for delimiter, rows in layouts.items() if rows}
         delimiter = max(first_rows, key=lambda delimiter: len(first_rows[delimiter].cells))
-        return Table(delimiter, first_rows[delimiter].lines_before)
+        return Table(delimiter, first_rows[delimiter].lines_before, is_certain)
     if is_named:
         raise BadFile(
             f"its first row, {quoted(lines[0].strip())}, is not a header; add one, or use --format csv if it is, or"
             f" {AS_LINES}"
         )
     return None
+
+
+def _check_titles(rows: list[_Row]) -> None:
+    """Raise BadFile if a row above the header looks like an event, which would be lost."""
+    for row in rows:
+        if _is_time(row.cells[0]):
+            raise BadFile(
+                f"line {row.lines_before + 1} is above the header, but starts with the time {quoted(row.cells[0])};"
+                " move it below the header, or start it with # if it is a title"
+            )
 
 
 def _first_rows(lines: list[str], delimiter: str) -> list[_Row]:
@@ -138,11 +153,18 @@ def _is_evident(header: _Row, rows: list[_Row]) -> bool:
     names = header.cells
     has_names = len(set(names)) == len(names) > 1 and all(map(_PLAIN_NAME.fullmatch, names))
     has_data = any(row.has_time and 1 < len(row.cells) <= len(names) for row in rows[index + 1 : index + 2])
-    return has_names and has_data and not any(ANY_TIME.match(row.cells[0].encode()) for row in rows[:index])
+    return has_names and has_data and not any(_is_time(row.cells[0]) for row in rows[:index])
 
 
 def _has_time(cell: str) -> bool:
     return bool(ANY_TIME.search(cell.encode()))
+
+
+def _is_time(cell: str) -> bool:
+    """Return whether a cell starts with a timestamp, rather than mentions one."""
+    text = cell.lstrip(' "').encode()
+    match = ANY_TIME.match(text) or find_in_line(text)
+    return match is not None and match.start() == 0
 
 
 def column_names(header: list[str]) -> list[str]:
@@ -162,10 +184,11 @@ def column_names(header: list[str]) -> list[str]:
 def misfit(line: int, row: list[str], *, columns: int) -> BadFile:
     """Return the error for a row that does not fit its header."""
     cells = number_of(len(row), "cell", "cells")
-    remedy = "quote any value that contains the delimiter" if len(row) > columns else "complete or delete that line"
+    remedy = "complete or remove the row"
+    if len(row) > columns:
+        remedy = "quote any value that contains the delimiter, or add a name to the header if it lacks one"
     return BadFile(
-        f"line {line} has {cells}, but the header has {columns} columns: {quoted(' | '.join(row[:20]))}; {remedy}, or"
-        f" {AS_LINES}"
+        f"line {line} has {cells}, but the header has {columns} columns: {quoted(' | '.join(row[:20]))}; {remedy}"
     )
 
 
@@ -175,11 +198,13 @@ class TableReader:
     Args:
         table: The file's layout.
         may_grow: Leave out a last row that may be unfinished, and set ``has_held_back``.
+        keeps_misfits: Keep a row with too few or too many cells as text, because it must not hold up a live log.
     """
 
-    def __init__(self, table: Table, *, may_grow: bool) -> None:
+    def __init__(self, table: Table, *, may_grow: bool, keeps_misfits: bool = False) -> None:
         self._table = table
         self._may_grow = may_grow
+        self._keeps_misfits = keeps_misfits
         self._is_terminated = True  # the last line that was read ends with a line break
         self._is_at_end = False
         self._line = table.title_lines + 1  # in which the current row starts
@@ -199,6 +224,8 @@ class TableReader:
                 # Many TSV writers do not escape quotes, so a value that starts with one could hide the next rows.
                 if self._table.delimiter == "\t" and self._spans_rows():
                     raise csv.Error("a quoted value spans lines that look like rows")
+                if len(self._row_lines) > 1 and not (self._table.is_certain or self._keeps_misfits):
+                    self._check_quotes(row)
                 if any(row) and (entry := self._entry(row)):
                     yield entry
                 self._line += len(self._row_lines)
@@ -210,10 +237,24 @@ class TableReader:
                 raise BadFile(f"the row in line {self._line} is invalid: {exc}; fix its quotes, or {AS_LINES}") from exc
             self.has_held_back = True
 
+    def _check_quotes(self, row: list[str]) -> None:
+        """Raise BadFile if a quoted value contains a line with the header's width and a time in the row's column."""
+        for line in self._row_lines[1:]:
+            cells = line.split(self._table.delimiter)
+            pairs = zip(row, cells, strict=False)
+            if len(cells) == len(self._header) and any(all(map(_is_time, pair)) for pair in pairs):
+                raise BadFile(
+                    f"a quoted value in line {self._line} contains what looks like another row: {quoted(line.strip())};"
+                    " fix its quotes, or use --format csv if they are correct"
+                )
+
     def _entry(self, row: list[str]) -> Entry | None:
+        lacks_name = row[-1] == _EVENT_VIEWER[-1] and row[1:] == _EVENT_VIEWER
+        if lacks_name:
+            row = [*row, ""]
         if not self._header:
             self._header = row
-            self._names = self._first_names = column_names(row)
+            self._names = self._first_names = column_names([*row[:-1], "Message"] if lacks_name else row)
             self._has_spaces = len(row) > 1 and all(cell.startswith(" ") for cell in row[1:])
             return None
         first_cell = row[0].lstrip('\ufeff"').rstrip('"')
@@ -237,7 +278,13 @@ class TableReader:
             self._names = column_names([first_cell, *row[1:]])
             payload = b""
         else:
-            values = self._values(row)
+            try:
+                values = self._values(row)
+            except BadFile:
+                if not self._keeps_misfits:
+                    raise
+                text = "".join(self._row_lines).rstrip("\r\n")
+                return Entry(None, text.encode(), {}, position=self._line, original=original)
             payload = original if values == cells else _encoded(values) if values else b""
         return Entry(None, payload, {}, position=self._line, is_json=True, original=original)
 

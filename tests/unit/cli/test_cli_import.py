@@ -22,7 +22,9 @@ from replicad.importer.job import OLDER_FILES, Job
 from replicad.importer.locations import Excludes, LocalPaths
 from replicad.importer.options import Options
 from replicad.importer.rotation import name_of
+from replicad.importer.spelling import order_options
 from replicad.importer.survey import Survey
+from replicad.importer.tables import Table, TableReader
 from tests.support.commandline import CommandLine, CommandResult
 from tests.support.log_files import NOW, TIME, TRAIL, ssh, write
 
@@ -90,7 +92,11 @@ def test_wrappers_are_split_and_events_are_not(tmp_path: Path) -> None:
         ("digits.log", "250314 093000 148 INFO a\n" * 2, "--time-format='%y%m%d %H%M%S'"),
         ("windows.csv", f"time,user\n{TIME},Möller\n{TIME},Müller\n".encode("cp1252"), "--encoding=cp1252"),
         ("windows.jsonl", f'{{"time": "{TIME}", "user": "Möller"}}\n'.encode("cp1252") * 2, "--encoding=cp1252"),
-        ("wide.csv", f"time,user\n{TIME},Doe, Mira\n", "--format lines"),
+        ("hidden.csv", f'time,u,m\n{TIME},a,"x\n{TIME},b,y\n{TIME},c,z"\n{TIME},d,w\n', "--format csv"),
+        ("mysql.log", f"{TIME} a\n250321 10:00:00 b\n", "--time-format=ymd"),
+        ("duration.jsonl", f'{{"time": 1234567890, "date": "{TIME}"}}\n' * 2, "--time-field=date"),
+        ("duration-day.jsonl", '{"time": 1234567890, "date": "2025-03-14"}\n' * 2, "--time-field=date"),
+        ("half.csv", "time,part\n" + "2025-03-14 09:30:00,PM\n" * 2, "--time-field=time --time-field=part"),
         ("no-header.csv", f"{TIME},mira\n{TIME},bo\n", "--format lines"),
         ("bad-quote.csv", f'time,user\n{TIME},"mira"x\n', "--format lines"),
         ("notes.txt", "one\ntwo\n", "--allow-undated"),
@@ -118,7 +124,15 @@ def test_remedies_for_other_files(tmp_path: Path) -> None:
     with tarfile.open(tmp_path / "logs.tgz", "w:gz") as archive:
         archive.add(tmp_path / "late.log")
     write(tmp_path / "excel.csv", "time,user\n45730.39583,mira\n")
+    write(tmp_path / "wide.csv", f"time,user\n{TIME},Doe, Mira\n")
+    write(tmp_path / "above.csv", f"{TIME},z\ntime,user,action\n{TIME},mira,login\n")
+    write(tmp_path / "address.csv", "srcaddr,mac\n10.11.12.5,00:11:22:33:44:55\n")
+    write(tmp_path / "parts.csv", "Month,Date,Time,User\nJun,14,15:16:01,mira\n")
     notes = notes_of(preview(tmp_path))
+    assert "add a name to the header" in notes["wide.csv"]
+    assert "line 1 is above the header" in notes["above.csv"]
+    assert "is the time" not in notes["address.csv"]
+    assert "--time-field=Month --time-field=Date --time-field=Time" in notes["parts.csv"]
     assert "'45730.39583', like a spreadsheet's day number" in notes["excel.csv"]
     assert "row in line 3" in notes["quote.csv"]
     assert "row in line 2" in notes["quote.tsv"]
@@ -163,6 +177,21 @@ def test_no_cell_is_lost(tmp_path: Path) -> None:
     ]
 
 
+def test_event_viewer_message_has_no_name_in_the_header(tmp_path: Path) -> None:
+    header = "\ufeffLevel,Date and Time,Source,Event ID,Task Category\r\n"
+    row = "Information,3/14/2025 9:30:00 PM,Security,4624,Logon"
+    write(tmp_path / "a.csv", f'{header}{row},"Logged on.\n\nSubject: x"\r\n{header}{row}\r\n')
+    sample = by_name(tmp_path)["a.csv"]["sample"]
+    assert [json.loads(entry["text"]).get("Message") for entry in sample] == ["Logged on.\n\nSubject: x", None]
+    assert sample[0]["event_time"][:16] == EVENING
+
+
+def test_live_table_keeps_a_misfit_as_text() -> None:
+    reader = TableReader(Table(",", 0, is_certain=False), may_grow=True, keeps_misfits=True)
+    entries = reader.entries(["a,b\n1\r\n1,2,3\n4,5\n6"])
+    assert [entry.payload for entry in entries] == [b"1", b"1,2,3", b'{"a":"4","b":"5"}']
+
+
 EVENING = "2025-03-14T21:30"
 BERLIN = ["--timezone=Europe/Berlin"]
 
@@ -187,6 +216,11 @@ BERLIN = ["--timezone=Europe/Berlin"]
         ("timestamp,user\n14.03.2025 22:30 CET,mira\n", BERLIN),
         ("Date (UTC),user\n2025-03-14 21:30:00,mira\n", BERLIN),
         ("time,timezone,user\n2025-03-14 22:30:00,Europe/Berlin,mira\n", []),
+        ("time,tz,user\n2025-03-15 06:30:00,UTC+9,mira\n", []),
+        ("Date (UTC+09:00),user\n2025-03-15 06:30:00,mira\n", BERLIN),
+        ("Date,Time,AM/PM,user\n2025-03-14,09:30:00,PM,mira\n", []),
+        ("time,AM/PM,user\n3/14/2025 21:30:00,PM,mira\n", []),
+        ("date,time,user\n14/03/2025,9:30:00 p. m.,mira\n", []),
         ("date,time,user\n2025-03-14,21:30:00,mira\n", []),
         ("timestamp,time,user\n2025-03-14,9:30 PM,mira\n", []),
         (f"event_time,user,created_at\n{EVENING}Z,mira,2019-05-01T00:00:00Z\n", []),
@@ -224,6 +258,12 @@ def test_time_that_cannot_be_read_whole_is_quoted(tmp_path: Path, value: str) ->
             ["--time-format=%m.%d %H:%M", "--year=2024"],
             ["2024-12-31T09:30", "2025-01-01T09:30"],
         ),
+        ("3/14/2025 9:30:00\u202fPM a\n[3/14/25, 9:30:00\u202fPM] b\n", [], [EVENING] * 2),
+        ("14/03/2025 9:30:00 p. m. a\n14/3/2025 9:30:00 μμ b\n2025/03/14 9:30:00 下午 c\n", [], [EVENING] * 3),
+        ("2025-03-14 9:30:00 p. m. a\n2025-03-14T16:30:00\u221205:00 b\n", [], [EVENING] * 2),
+        ("2025-03-14 09:30:00 下午的任务\n14/3/2025 09:30:00 μμε\n14/3/2025 09:30:00 (main) x\n", [], [TIME[:16]] * 3),
+        (f"250314 21:30:00 a\n{TIME} b\n20250314T213000Z c\n", [], [EVENING, TIME[:16], EVENING]),
+        (f"{EVENING}:00Z a\n10.0.0.1:22 b\n123456 c\n", [], [EVENING] * 3),
         ("- 1741987800 node-7 a\n", ["--time-format=%s"], [EVENING]),
         ('{"time": "03/04/2025 9:30:00 PM", "category": "a", "operationName": "b"}', BERLIN, ["2025-03-04T21:30"]),
     ],
@@ -231,6 +271,50 @@ def test_time_that_cannot_be_read_whole_is_quoted(tmp_path: Path, value: str) ->
 def test_entries_are_dated(tmp_path: Path, content: str, options: list[str], times: list[str]) -> None:
     write(tmp_path / "a.log", content)
     assert [entry["event_time"][:16] for entry in by_name(tmp_path, *options)["a.log"]["sample"]] == times
+
+
+@pytest.mark.parametrize(
+    ("name", "content"),
+    [
+        ("a.csv", "Date,Time,Time Zone\n03/14/2025,14:30:00,PDT\n"),
+        ("a.csv", "timestamp,timezone\n2025-03-14 14:30:00,Pacific Standard Time\n"),
+        ("a.csv", "timestamp,timezone\n2025-03-14 14:30:00,America/Los Angeles\n"),
+        ("a.csv", "Time (PST),user\n2025-03-14 14:30:00,mira\n"),
+        ("a.log", "2025-03-14 14:30:00 (PDT) a\n"),
+        ("a.log", "[2025-03-14 14:30:00 Pacific Daylight Time] a\n"),
+        ("a.log", "3/14/2025 2:30:00 PM [PDT] a\n"),
+    ],
+)
+def test_ambiguous_zone_requires_timezone(tmp_path: Path, name: str, content: str) -> None:
+    write(tmp_path / name, content)
+    result = preview(tmp_path)
+    assert (result.code, "--timezone" in notes_of(result)[name]) == (ExitCode.STORAGE, True)
+    [entry] = by_name(tmp_path, "--timezone=America/Los_Angeles")[name]["sample"]
+    assert entry["event_time"][:16] == EVENING
+
+
+@pytest.mark.parametrize(
+    ("start", "pattern"),
+    [
+        ("20250314-21:30:5:119", "%Y%m%d-%H:%M:%S:%f"),
+        ("250314 213000", "%y%m%d %H%M%S"),
+        ("2025年3月14日 21:30:00", "%Y年%m月%d日 %H:%M:%S"),
+        ("2025-03-14-21.30.00", "%Y-%m-%d-%H.%M.%S"),
+    ],
+)
+def test_unknown_spelling_is_not_a_continuation(tmp_path: Path, start: str, pattern: str) -> None:
+    write(tmp_path / "a.log", f"{TIME} a\n{start} b\n")
+    assert f"cannot read the time '{start}'" in notes_of(preview(tmp_path))["a.log"]
+    assert by_name(tmp_path, "--allow-undated")["a.log"]["undated"] == 1
+    assert by_name(tmp_path, f"--time-format={pattern}")["a.log"]["sample"][1]["event_time"][:16] == EVENING
+
+
+@pytest.mark.parametrize(
+    ("text", "order"),
+    [("3/14/2025 9:30", "mdy"), ("Nov 9 12:01:01", "mdy"), ("9 Nov 2025 12:01", "dmy"), ("2025-03-04 09:30", "ymd")],
+)
+def test_only_a_possible_order_is_suggested(text: str, order: str) -> None:
+    assert order_options(text) == f"--time-format={order}"
 
 
 def test_logs_that_declare_their_columns(tmp_path: Path) -> None:
