@@ -137,7 +137,7 @@ Examples:
     "time_fields",
     multiple=True,
     metavar="NAME",
-    help="The column, field or JSON pointer with the event time. Repeat it for a separate date and time of day.",
+    help="The column, field or JSON pointer with the event time. Repeat it for a time in several parts.",
 )
 @click.option(
     "--time-format",
@@ -279,8 +279,8 @@ def _encoding(name: str | None) -> str:
 
 def _check_time_options(options: Options) -> None:
     """Raises click.UsageError."""
-    if len(options.time_fields) > 2 or "" in options.time_fields:
-        raise click.UsageError("--time-field needs a name; specify it once, or twice for a date and a time of day")
+    if "" in options.time_fields:
+        raise click.UsageError("--time-field needs a name")
     option = "--time-field"
     try:
         for name in options.time_fields:

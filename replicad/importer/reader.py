@@ -196,7 +196,7 @@ class Reader:
         return (_selected(row, parse) for row in rows) if self._query else rows
 
     def _rows(self, content: Iterator[bytes], table: Table) -> Iterator[Entry]:
-        reader = TableReader(table, may_grow=self._may_grow)
+        reader = TableReader(table, may_grow=self._may_grow, keeps_misfits=self._options.is_scheduled)
         yield from reader.entries(self._texts(content, "utf-8-sig"))
         self.has_held_back = reader.has_held_back
 

@@ -19,7 +19,7 @@ from replicad.importer.listener import number_of, quoted
 from replicad.importer.options import Options, defaults_of
 from replicad.importer.reader import ENCODING_REMEDY, Reader
 from replicad.importer.rotation import START_ENTRIES, Fingerprint
-from replicad.importer.spelling import UnknownOrder, Unreadable, date_order, find_in_line
+from replicad.importer.spelling import UnknownOrder, Unreadable, date_order, find_in_line, order_options
 from replicad.importer.time_fields import TimeField
 from replicad.importer.times import Clock, Times
 from replicad.importer.years import Years
@@ -277,8 +277,7 @@ def _time_remedy(entry: Entry) -> str:
     if entry.payload.startswith(b"{"):
         return time_fields.field_remedy(document_of(entry.payload))
     if match := find_in_line(entry.payload):
-        orders = "ymd" if match[0][:4].isdigit() else "dmy or --time-format=mdy"
-        return f"if {quoted(match[0])} is the time, use --time-format={orders}"
+        return f"if {quoted(match[0])} is the time, use {order_options(match[0])}"
     if sum(character in b"0123456789" for character in entry.payload[:80]) >= 8:
         example = "--time-format='%y%m%d %H%M%S', or %s for Unix time"
         return f"if {quoted(entry.payload)} has a time, describe it with an option such as {example}"

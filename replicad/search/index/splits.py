@@ -34,7 +34,7 @@ from replicad.log.block import BLOCK_RECORDS
 from replicad.query.event import time_fields_with
 from replicad.text.zones import zone_fingerprints
 
-FORMAT = 10  # splits in any other format are rebuilt
+FORMAT = 11  # splits in any other format are rebuilt
 SEALED_NS = 10**18  # whole seconds, which any file system can store
 FOOTER_BYTES = 4096
 MAX_OPEN_SPLITS = 128  # in a search process; each costs a thread, and six memory mappings per segment

@@ -403,6 +403,12 @@ def test_scheduled_import_withholds_an_export_in_another_form(site: Site) -> Non
     assert site.count() == 11
 
 
+def test_ragged_row_does_not_hold_up_a_scheduled_import(site: Site) -> None:
+    site.write({"audit.csv": f"timestamp,user,action\n{TIME},mira,in\n{TIME},bo\n{TIME},cy,in\n"}, NOW)
+    site.load(f"--state={site.directory}-state", "--modified-since=7d")
+    assert (site.count(), site.count("action:in")) == (3, 2)
+
+
 def test_small_files_share_their_commits(site: Site) -> None:
     site.write({f"{number}.log": numbered([number]) for number in range(300)})
     files = site.load("--output=json").objects
