@@ -21,7 +21,7 @@ _FIELDS = b"#Fields:"
 _W3C_START = re.compile(r"(?:#.*\s+)*#Fields:[^,\n]*$", re.MULTILINE)  # with commas, it is a CSV file
 _VPC_HEADER = re.compile(r"[a-z][a-z0-9-]*(?: [a-z][a-z0-9-]*)+\r?$", re.MULTILINE)
 _VPC_NAMES = {"version", "account-id", "interface-id", "srcaddr", "dstaddr", "srcport", "dstport", "log-status"}
-_CELL = re.compile(r'"((?:[^"]|"")*+)"(?![^ ])|([^ ]+)')
+_CELL = re.compile(r'"((?>(?:[^"]|"")*))"(?![^ ])|([^ ]+)')
 _HTTP_HEADER = re.compile(r"\((.*)\)")  # as in cs(User-Agent), whose parentheses a query would have to escape
 
 

@@ -23,7 +23,7 @@ _PATH = r"[^,:\n]*+"
 _ACTOR = rf"(?P<actor>{_NAME})"
 _USER = rf"(?P<user>{_NAME})"
 _GROUP = rf"(?P<group>{_NAME})"
-_USERS = rf"(?: (?P<user>{_NAME}(?:,{_NAME})*+))?"
+_USERS = rf"(?: (?P<user>{_NAME}(?>(?:,{_NAME})*)))?"
 _DENIED = "(?:: Permission denied)?"
 #: Old releases open a quotation with a backtick.
 _QUOTED_USER = rf"['`]{_USER}'"

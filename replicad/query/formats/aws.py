@@ -31,7 +31,7 @@ _ALB_REQUEST = re.compile(
     rf"""
     "(?P<request>{IN_QUOTES})" (?: [ ] "(?P<agent>{IN_QUOTES})" )?
     (?P<tail> (?= \Z | [ ][\w-]++ [ ](?:(?:TLS|SSL)v[\d.]++|-) (?: \Z | [ ]arn: | [ ]- ) )
-              (?: [ ] (?: "{IN_QUOTES}" | [^ "]++ ) )*+ )
+              (?> (?: [ ] (?: "{IN_QUOTES}" | [^ "]++ ) )* ) )
     """,
     re.ASCII | re.VERBOSE,
 )
@@ -67,7 +67,7 @@ _S3_OTHER_RESULT = re.compile(rf'"{_S3_RESULT}(?:- )?"', re.ASCII)
 _S3_AFTER_RESULT = re.compile(
     r"""
     (?: - | "(?P<referrer>.*?)" ) [ ] (?: - | "(?P<agent>.*)" )
-    (?P<tail> (?: (?:[ ][^ "]++){2} [ ](?:Sig\w++|-) (?:[ ][^ "]++)*+ | (?:[ ][^ "]++){0,2} ) )
+    (?P<tail> (?: (?:[ ][^ "]++){2} [ ](?:Sig\w++|-) (?>(?:[ ][^ "]++)*) | (?:[ ][^ "]++){0,2} ) )
     """,
     re.ASCII | re.VERBOSE,
 )
