@@ -324,6 +324,7 @@ class Reader:
             # Beyond the end, because otherwise more could be sent than this test receives.
             rpcs.TAIL_STORED: {"blocks": True, "from_offset": 10**9},
             rpcs.BATCHES: {"from_offset": offset},
+            rpcs.FIND_OWN: {"ids": [self._ids[offset]]},  # another author's, so it finds nothing
         }
         request = rpc.request(**requests[rpc]).SerializeToString()
         call: Any = log.channel.unary_stream(rpc.path)(request, metadata=log.metadata, wait_for_ready=True)
@@ -331,7 +332,7 @@ class Reader:
         call.cancel()
         if rpc is rpcs.BATCHES:
             return range(offset, decode_batch(internal.StoredResponse.FromString(response).batches[-1]).end)
-        return [] if rpc is rpcs.TAIL_STORED else [offset]
+        return [] if rpc in (rpcs.TAIL_STORED, rpcs.FIND_OWN) else [offset]
 
 
 async def test_after_a_clean_stop_the_counts_equal_the_reads(audited: DevCluster, admin: AsyncClient) -> None:
@@ -351,7 +352,7 @@ async def test_after_a_clean_stop_the_counts_equal_the_reads(audited: DevCluster
     audited.stop(timeout_s=PATIENCE_S)
     for _ in range(2):
         audited.start("node-3")
-        await reader.read_on("node-3", methods=[rpc for rpc in READS if rpc is not rpcs.RECEIPT])
+        await reader.read_on("node-3", methods=[rpc for rpc in READS if rpc not in (rpcs.RECEIPT, rpcs.FIND_OWN)])
         audited.stop(timeout_s=PATIENCE_S)
     audited.start()
 

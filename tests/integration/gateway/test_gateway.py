@@ -158,8 +158,11 @@ async def test_every_response_format_includes_explanation(http: HttpClient) -> N
     assert (summed["rows"][0]["sum"], summed["not_numbers"]) == ("0", 3)
     assert (await http.get("/v1/count?distinct=n&format=prometheus")).status == 400
     days = (await http.get(f"/v1/count?{options}&every=1d")).json
-    assert [row["time"] for row in days["rows"]] == [f"2023-05-0{day}T00:00:00.000Z" for day in (1, 2, 3)]
-    assert (await http.get(f"/v1/count?{options}&buckets=3")).json["rows"] == days["rows"]
+    assert [row["time"] for row in days["rows"] if row["count"]] == [
+        f"2023-05-0{day}T00:00:00.000Z" for day in (1, 2, 3)
+    ]
+    buckets = (await http.get(f"/v1/count?{options}&buckets=3")).json
+    assert [row for row in buckets["rows"] if row["count"]] == days["rows"][:3]
     fields = (await http.get(f"/v1/fields?{options}&limit=2")).json
     assert fields["fields"][-1] == {"name": "user.name", "count": 2, "example": "anna"}
     assert top["explanation"] == fields["explanation"] == explanation

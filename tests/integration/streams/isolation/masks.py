@@ -41,6 +41,8 @@ def masked(value: Any) -> Any:
             fields[name] = f"<{name}>"
         elif name == "key_times_ms":  # undated records are sorted by their arrival time
             fields[name] = [time_ms if int(time_ms) < _YEAR_2025_MS else "<time>" for time_ms in field]
+        elif name in ("first_seen_ms", "last_seen_ms"):
+            fields[name] = field if int(field) < _YEAR_2025_MS else "<time>"
         elif name in ("next_cursor", "Replicad-Next-Cursor") and isinstance(field, str):
             fields[name] = field.split("-")[1:-1]  # without such a time and the checksum
         elif name not in _MEASUREMENTS:
