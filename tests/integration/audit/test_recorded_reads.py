@@ -308,7 +308,8 @@ class Reader:
                 for rpc in [*methods, *self._random.choices(methods, k=10)]:
                     offsets = await self._read(log, rpc, self._random.choice(list(self._ids)))
                     self.sums.update({f"{rpc.name} calls": 1, f"{rpc.name} records": len(offsets)})
-                    self.offsets[rpc.name].update(offsets)
+                    if rpc is not rpcs.FIND_OWN:
+                        self.offsets[rpc.name].update(offsets)
 
     async def _read(self, log: RawLog, rpc: rpcs.Rpc[Any, Any], offset: int) -> Sequence[int]:
         """Make one call, hang up after its first response, and return the offsets that the node has sent."""
