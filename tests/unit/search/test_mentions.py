@@ -172,8 +172,8 @@ def test_budget_does_not_reveal_when_the_last_records_were_indexed(tmp_path: Pat
 
 
 def test_large_records_use_up_the_budget_of_all_requests_but_hide_no_plain_line(tmp_path: Path) -> None:
-    with closing(SearchedLog(tmp_path, limits=SearchLimits(call_work=1))) as log:
-        post(log, *[{"message": "ok", "pad": "mira " * 10_000}] * 62, FTP, EVENTS["parsed"])
+    with closing(SearchedLog(tmp_path, limits=SearchLimits(call_work=1, pause_s=0))) as log:
+        post(log, *[{"MESSAGE": "ok", "pad": "mira " * 10_000}] * 62, FTP, EVENTS["parsed"])
         with examined_offsets() as offsets:
             assert codes_for(log) == {HintCode.MAYBE_VALUE_IN_TEXT, HintCode.VALUE_IN_TEXT}
     assert len(set(offsets)) < 16

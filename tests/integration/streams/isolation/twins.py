@@ -77,7 +77,7 @@ def questions(stage: Stage, roles: str) -> Iterator[Question]:
     for rpc, requests in cases.rpc_cases(stage).items():
         is_allowed = rpc.needs_no_token or (rpc in rpcs.FOR_LIMITED and not ROLES[roles].isdisjoint(rpc.roles))
         changes_log = rpc.is_post or rpc is rpcs.COMMIT_CONSUMER
-        is_allowed = is_allowed and not (changes_log and roles == SIGNED)
+        is_allowed = is_allowed and not ((changes_log or rpc is rpcs.FIND_OWN) and roles == SIGNED)
         for node in (WORKER, MASTER):
             is_served = node == MASTER or rpc is not rpcs.POST_FRAMES
             for index, request in enumerate(requests):
