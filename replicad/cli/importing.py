@@ -221,7 +221,7 @@ def command(
         time_fields=time_fields,
         time_format=time_format or "",
         overlap=overlap or "",
-        allows_undated=allow_undated or bool(state),
+        allows_undated=allow_undated,
         is_finished=finished,
         counts_unparsed=dry_run,
         is_scheduled=bool(state),

@@ -13,13 +13,9 @@ from typing import NamedTuple
 
 from replicad.importer.rotation import ANY_TIME
 from replicad.ingest.entry import Entry
-from replicad.ingest.imports import CHAIN_BYTES, CONTENT_BYTES, Item, new_chain
+from replicad.ingest.imports import CONTENT_BYTES, Item, new_chain
 
 REMEMBERED_ENTRIES = 1 << 15  # at least; among these, equal entries are numbered
-#: A sample has every entry of a small file. It then thins out to every STRIDE-th, and further beyond MAX_SAMPLE.
-SMALL_SAMPLE = 64
-STRIDE = 64
-MAX_SAMPLE = 4096
 
 
 class Hashed(NamedTuple):
@@ -76,51 +72,3 @@ def hashed(entries: Iterable[tuple[Entry, Mapping[str, str]]], log: str) -> Iter
             earlier = recent
             recent = {}
         yield Hashed(number, entry, labels, content, chain.digest())
-
-
-class Sample:
-    """Some entries of a file, to find out quickly whether the log has any of them.
-
-    In a file with timestamps, only those entries count, because banners and stack traces recur in every log.
-
-    Attributes:
-        next_number: That of the next entry to offer to :meth:`add`.
-        numbers: Those of the entries, except for the file's last one.
-        items: The entries, with only enough to derive their keys.
-    """
-
-    def __init__(self) -> None:
-        self.next_number = 1
-        self.numbers: list[int] = []
-        self.items: list[Item] = []
-        self._stride = 1
-        self._is_dated = False
-
-    def add(self, number: int, entry: Entry, *, is_dated_file: bool) -> None:
-        if is_dated_file and not (entry.key or has_timestamp(entry)):
-            return
-        if is_dated_file and not self._is_dated:
-            self._is_dated = True
-            self._stride = 1
-            self.numbers.clear()
-            self.items.clear()
-        if len(self.items) == (SMALL_SAMPLE if self._stride < STRIDE else MAX_SAMPLE):
-            self._stride *= 2
-            del self.numbers[1::2], self.items[1::2]
-        self.numbers.append(number)
-        self.items.append(_key_of(entry))
-        self.next_number = number + self._stride
-
-    def finish(self, last: Entry | None) -> None:
-        """Add the file's last dated entry, with which another export may begin."""
-        if last and _key_of(last) not in self.items[-1:]:
-            self.items.append(_key_of(last))
-
-
-_NO_HEADERS: Mapping[str, str] = {}
-
-
-def _key_of(entry: Entry) -> Item:
-    if entry.key:
-        return Item(b"", _NO_HEADERS, entry.stream_value, entry.key)
-    return Item(b"", _NO_HEADERS, entry.stream_value, "", content_of(entry), bytes(CHAIN_BYTES))

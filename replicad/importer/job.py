@@ -8,10 +8,12 @@ from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
 from datetime import UTC, date, datetime, timedelta
 from pathlib import Path
+from typing import IO
 
 from replicad.errors import BadRequest
 from replicad.importer.files import BadFile, LogFile, OnBytes
 from replicad.importer.hashes import hashed
+from replicad.importer.keys import new_spool
 from replicad.importer.listener import name_text
 from replicad.importer.locations import Listed, Location
 from replicad.importer.options import Options
@@ -73,21 +75,22 @@ class Job:
         try:
             with closing(self._location.batches(files)) as batches:
                 for batch in batches:
-                    plans = self._plan(batch)
-                    if poster:
+                    if poster is None:
+                        observer.preview([plan.survey for plan in self._plan(batch, None)])
+                        continue
+                    with new_spool() as spool:
+                        plans = self._plan(batch, spool)
                         observer.show_plan([plan.survey for plan in plans])
                         poster.post(plans, self._progress("importing", [plan.file for plan in plans]))
-                    else:
-                        observer.preview([plan.survey for plan in plans])
         finally:
             if self._schedule:
                 self._schedule.state.set_failed(observer.skipped.values())
                 self._schedule.state.forget(observer.deleted)
 
-    def _plan(self, files: Sequence[LogFile]) -> list[Plan]:
+    def _plan(self, files: Sequence[LogFile], spool: IO[bytes] | None) -> list[Plan]:
         """Return the files to import, with their final options, and report the others. Raises BadRequest."""
         by_log = defaultdict[Path, list[Survey]](list)
-        for survey in self._with_earlier_formats(self._check(files, self._options)):
+        for survey in self._with_earlier_formats(self._check(files, self._options, spool), spool):
             by_log[name_of(survey.file.path).log].append(survey)
             for doubt in survey.doubts():
                 self._observer.note(f"{name_text(survey.file.name)}: {doubt}", path=survey.file.name)
@@ -101,11 +104,11 @@ class Job:
             return self._observer.progress(work, files)
         return [lambda _: None] * len(files)  # the percentage would start again with each batch
 
-    def _check(self, files: Sequence[LogFile], options: Options) -> list[Survey]:
+    def _check(self, files: Sequence[LogFile], options: Options, spool: IO[bytes] | None) -> list[Survey]:
         surveys = []
         digests = []
         for file, on_bytes in zip(files, self._progress("checking", files), strict=True):
-            survey = Survey(file, options, now_s=time.time())
+            survey = Survey(file, options, now_s=time.time(), spool=spool)
             try:
                 survey.check(on_bytes)
             except BadFile as exc:
@@ -120,7 +123,7 @@ class Job:
             self._observer.left_out([file.name for file in digests], "CloudTrail digest files contain no events")
         return surveys
 
-    def _with_earlier_formats(self, surveys: list[Survey]) -> list[Survey]:
+    def _with_earlier_formats(self, surveys: list[Survey], spool: IO[bytes] | None) -> list[Survey]:
         """Do not switch between text and events within a file, because that would change its IDs."""
         options = self._options
         if self._uploader and options.format == "auto":
@@ -129,7 +132,7 @@ class Job:
             for file in begun:
                 remedy = "to store all of it again as events, use another stream"
                 self._observer.note(f"{name_text(file.name)} continues as text, as it began; {remedy}", path=file.name)
-            return [survey for survey in surveys if survey.file not in begun] + self._check(list(begun), as_text)
+            return [survey for survey in surveys if survey.file not in begun] + self._check(list(begun), as_text, spool)
         if self._uploader and options.format == "lines" and options.overlap != "store":
             begun = self._begun([survey.file for survey in surveys], options._replace(format="auto"))
             for file in begun:
@@ -229,7 +232,7 @@ class Job:
                     survey.query.add("label", f"{GUESSED_YEAR_HEADER}=true")
 
     def _has_valid_year(self, survey: Survey) -> bool:
-        if survey.years and survey.years.has_impossible_day and not self._options.allows_undated:
+        if survey.years and survey.years.has_impossible_day and not self._options.keeps_undated:
             remedy = "import this file with the right --year, or with --allow-undated"
             reason = f"it has lines of February 29, but would not get a leap year; {remedy}"
             self._observer.skip(survey.file.name, reason, key=survey.file.key)

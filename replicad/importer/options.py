@@ -33,6 +33,11 @@ class Options(NamedTuple):
     counts_unparsed: bool = False
     is_scheduled: bool = False
 
+    @property
+    def keeps_undated(self) -> bool:
+        """Whether an entry may lack a time. One such entry must not hold up a live log."""
+        return self.allows_undated or self.is_scheduled
+
 
 def defaults_of(query: MultiMapping[str]) -> FileDefaults:
     """Return the source of the headers for one pass over a file. Raises BadRequest."""

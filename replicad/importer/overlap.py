@@ -7,7 +7,7 @@ An entry is *matched* if the log has its bytes, but from another file. The file 
 edited, or it may be a second export of the same period. However, two servers can also log the same health check in the
 same second. A few scattered matches are taken for such a coincidence, and posted. For any others, the user must decide.
 
-A sample of each file is looked up first, and all of its entries only if that finds something.
+The keys of a file are looked up first. Only if that finds something is the file read again, to compare its whole IDs.
 """
 
 from __future__ import annotations
@@ -55,6 +55,12 @@ Alias = Callable[[Hashed], Item]
 
 def numbered(entry: Hashed, log: str) -> Item:
     return Item(entry.entry.payload, {}, entry.entry.stream_value, f"{entry.number:012}", b"", entry.chain, log)
+
+
+def _numbers(like: Hashed, numbers: range, log: str) -> list[Item]:
+    """Return items that find whichever entries a log has under some of these numbers."""
+    some = numbers[:: len(numbers) // NUMBERED_PROBES + 1]
+    return [Item(b"", {}, like.entry.stream_value, f"{number:012}", b"", bytes(CHAIN_BYTES), log) for number in some]
 
 
 def positioned(entry: Hashed, name: str, padding_bytes: int) -> Item:
@@ -134,22 +140,21 @@ class Comparison:
             self.error = exc
 
     def first_questions(self) -> Iterator[_Question]:
-        return self._guarded(self._sample_questions())
+        return self._guarded(self._key_questions())
 
-    def _sample_questions(self) -> Iterator[_Question]:
+    def _key_questions(self) -> Iterator[_Question]:
         plan = self.plan
-        sample = plan.survey.sample
         # The files of a log may all start with the same banner, so only a timestamp tells them apart.
-        start = max(sample.numbers[0], plan.start + 1) if sample.numbers else plan.start + 1
-        first = next((entry for entry in plan.entries() if entry.number >= start), None)
+        first = next((entry for entry in plan.entries() if entry.number >= plan.survey.first_dated), None)
         if first is None:
             return
-        if self._counts_matches:
-            yield from ((self._take_sample, [item]) for item in sample.items)
-        later = [number for number in sample.numbers if number > first.number]
-        for number in [first.number, *later[:: len(later) // NUMBERED_PROBES + 1]]:
-            item = Item(b"", {}, first.entry.stream_value, f"{number:012}", b"", bytes(CHAIN_BYTES), plan.log)
-            yield self._take_numbered, [item]
+        for items in plan.survey.keys.batches() if self._counts_matches else ():
+            yield self._take_keys, items
+            if self._has_hits:
+                break
+        yield self._take_numbered, _numbers(first, range(first.number, plan.survey.length + 1), plan.log)
+        if plan.original:
+            yield self._take_original, _numbers(first, range(1, plan.original.entries + 1), plan.original.log)
         for alias in self._possible_aliases(first):
             yield partial(self._take_alias, alias), [alias(first)]
 
@@ -166,11 +171,14 @@ class Comparison:
             if reader.default_ids and "id" in plan.survey.query:
                 yield partial(_by_pointers, pointers=reader.default_ids)
 
-    def _take_sample(self, matches: Sequence[Match | None]) -> None:
+    def _take_keys(self, matches: Sequence[Match | None]) -> None:
         self._has_hits |= any(matches)
 
     def _take_numbered(self, matches: Sequence[Match | None]) -> None:
         self._is_numbered |= any(matches)
+
+    def _take_original(self, matches: Sequence[Match | None]) -> None:
+        self.plan.has_numbered_original |= any(matches)
 
     def _take_alias(self, alias: Alias, matches: Sequence[Match | None]) -> None:
         if any(match and match.is_exact for match in matches):
@@ -195,7 +203,8 @@ class Comparison:
             return
         self._is_renumbered |= self._is_numbered and matches[1] is not None
         match = matches[0]
-        if not self._counts_matches or (entry.entry.key and not self._has_unique_ids) or self._is_distinct(match):
+        is_comparable = self._counts_matches and (self._has_unique_ids or not entry.entry.key)
+        if match and (not is_comparable or self.is_distinct(match.headers)):
             match = None
         timestamp = ANY_TIME.search(entry.entry.original or entry.entry.payload)
         if timestamp or entry.entry.key or not self.plan.is_dated:
@@ -237,16 +246,16 @@ class Comparison:
             )
         self.has_other_year = stored.get(YEAR_HEADER) != posted.get(YEAR_HEADER)
 
-    def _is_distinct(self, match: Match | None) -> bool:
+    def is_distinct(self, headers: Mapping[str, str]) -> bool:
         """Return whether the user has given both sources a name of its own. A default name contains a slash."""
-        other = f"{SOURCE_HEADER}={match.headers.get(SOURCE_HEADER, '/')}" if match else "/"
+        other = f"{SOURCE_HEADER}={headers.get(SOURCE_HEADER, '/')}"
         return other != self._source and "/" not in other + self._source
 
     def _take_match(self, entry: Hashed, match: Match, *, is_at_start: bool, timestamp: bytes) -> None:
         self._matches += 1
         is_local = self.plan.file.path.is_absolute()
-        path = _path_in(match.headers)
-        is_same_log = _log_of(path, is_local=is_local) == _log_of(_path_in(entry.labels), is_local=is_local)
+        path = path_in(match.headers)
+        is_same_log = _log_of(path, is_local=is_local) == _log_of(path_in(entry.labels), is_local=is_local)
         self._other_file = self._other_file or path
         if not path:  # it has been erased, and must not return by mistake
             self._is_significant = True
@@ -271,6 +280,11 @@ class Comparison:
     def is_edited_upload(self) -> bool:
         """Whether the file has changed since it was imported with numbered IDs, which tell nothing about content."""
         return self._is_renumbered
+
+    @property
+    def is_new(self) -> bool:
+        """Whether no earlier import has stored any of the file under its present name."""
+        return not (self.plan.start or self._last_stored or self._is_numbered)
 
     def is_coincidence(self) -> bool:
         """Return whether the matches, if any, are evidently different events. Raises BadFile."""
@@ -305,7 +319,7 @@ class Comparison:
         return f"the log has records that match {self._matches:,} of its {entries}, {origin}"
 
 
-def _path_in(headers: Mapping[str, str]) -> str:
+def path_in(headers: Mapping[str, str]) -> str:
     return f"{headers.get(SOURCE_HEADER, '')}/{headers[FILE_HEADER]}" if FILE_HEADER in headers else ""
 
 

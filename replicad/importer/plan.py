@@ -10,6 +10,7 @@ from itertools import dropwhile
 from replicad.importer.files import LogFile, OnBytes
 from replicad.importer.hashes import Hashed, hashed
 from replicad.importer.rotation import Identity
+from replicad.importer.state import Original
 from replicad.importer.survey import Survey
 
 
@@ -33,6 +34,8 @@ class Plan:
         start: The number of entries that earlier runs of a scheduled import have dealt with.
         is_rewritten: It has no timestamps, and has replaced a file that starts alike.
         is_first_stored: The log has its first entry.
+        original: The file that a scheduled import has seen under this name or with this content, if this one is new.
+        has_numbered_original: The IDs of that file tell nothing about its content.
         fates: Indexed by an entry's number. Empty as long as all are new.
     """
 
@@ -48,6 +51,8 @@ class Plan:
         self.start = 0
         self.is_rewritten = False
         self.is_first_stored = False
+        self.original: Original | None = None
+        self.has_numbered_original = False
         self.fates = bytearray()
         self._loaded: list[Hashed] | None = None
 
@@ -79,10 +84,9 @@ class Plan:
     def change_fates(self, old: Fate, new: Fate) -> None:
         self.fates = self.fates.replace(bytes([old]), bytes([new]))
 
-    def load(self) -> list[Hashed]:
+    def load(self) -> None:
         """Keep the entries of a small file in memory, until :meth:`unload`. Raises BadFile."""
         self._loaded = list(self.entries())
-        return self._loaded
 
     def unload(self) -> None:
         self._loaded = None

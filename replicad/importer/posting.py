@@ -11,7 +11,8 @@ from pathlib import Path
 from replicad.errors import CommandRejected, ExitCode
 from replicad.importer.files import BadFile, LogFile, OnBytes, OtherSettings
 from replicad.importer.listener import Listener, name_text
-from replicad.importer.overlap import Comparison, compare
+from replicad.importer.numbered import NumberedRecords
+from replicad.importer.overlap import Comparison, compare, path_in
 from replicad.importer.plan import Fate, Plan
 from replicad.importer.rotation import name_of
 from replicad.importer.schedule import Schedule
@@ -67,11 +68,12 @@ class Poster:
         self._uploader = uploader
         self._observer = observer
         self._schedule = schedule
+        self._numbered = NumberedRecords(uploader)
         self._conflicting_logs = set[Path]()
         self._group: list[Plan] = []
         self._group_bytes = 0
         self._group_logs = set[Path]()
-        self._group_keys = set[str | bytes]()  # of all of its entries
+        self._group_keys = set[str | bytes]()
 
     def post(self, plans: Sequence[Plan], progress: Iterable[OnBytes]) -> None:
         """Post the files, and report each result. Raises CommandRejected if the gateway stays unavailable."""
@@ -81,15 +83,18 @@ class Poster:
             # The state must know that a file has been rotated before it meets the successor.
             if self._group_bytes + size_bytes > GROUP_BYTES or (self._schedule and log in self._group_logs):
                 self._flush(on_bytes)
+            keys = set[str | bytes]()
             try:
                 if self._schedule:
                     self._schedule.resume(plan)
-                keys = {entry.entry.key or entry.content for entry in plan.load()} if size_bytes <= GROUP_BYTES else ()
+                if size_bytes <= GROUP_BYTES:
+                    plan.load()
+                    keys.update(item.key or item.content for items in plan.survey.keys.batches() for item in items)
             except BadFile as exc:
                 self._skip(plan, exc)
                 continue
             # An overlap is noticed only in the log, so the earlier file must get there first.
-            if any((item.key or item.content) in self._group_keys for item in plan.survey.sample.items):
+            if not self._group_keys.isdisjoint(keys):
                 self._flush(on_bytes)
             self._group.append(plan)
             self._group_bytes += size_bytes
@@ -165,6 +170,8 @@ class Poster:
                 " told from the others; move those to another file, or use --overlap=store to store everything from the"
                 " change on"
             )
+        if overlap != "store" and not self._schedule:
+            self._check_not_numbered(comparison)
         if comparison.is_replacement and not is_undecidable:
             plan.rename()
             plan.is_rewritten = True
@@ -179,6 +186,18 @@ class Poster:
         for entry in plan.entries():
             if plan.fate_of(entry.number) != Fate.STORED:
                 plan.set_fate(entry.number, Fate.WITHHELD)
+
+    def _check_not_numbered(self, comparison: Comparison) -> None:
+        """Raise BadFile if a file that seems new has been stored under IDs that tell nothing about content."""
+        survey = comparison.plan.survey
+        if comparison.is_new and survey.first_dated and not (survey.reader.default_ids or "id" in survey.query):
+            for headers in self._numbered.headers_of_copies(comparison.plan):
+                if not comparison.is_distinct(headers):
+                    raise BadFile(
+                        f"an earlier release has imported some of its entries from {path_in(headers)}, so its new ones"
+                        " cannot be told from the others; if it has only been moved, pass the earlier directory as"
+                        " --source, or else move the new entries to another file, or use --overlap=store to store all"
+                    )
 
     def _fate_of_matches(self, comparison: Comparison) -> Fate:
         """Raises BadFile."""

@@ -48,6 +48,7 @@ class Reader:
         large_array: The pointer to such an array if it extends beyond the start of the file.
         is_array: The file is a JSON array.
         has_held_back: The last entry was left out, because it may be unfinished. Known at the end.
+        misfits: The number of a table's rows that are kept as text. Known at the end.
     """
 
     def __init__(self, file: LogFile, options: Options, *, now_s: float) -> None:
@@ -71,6 +72,7 @@ class Reader:
         self.large_array = ""
         self.is_array = False
         self.has_held_back = False
+        self.misfits = 0
 
     @property
     def title_lines(self) -> int:
@@ -199,6 +201,7 @@ class Reader:
         reader = TableReader(table, may_grow=self._may_grow, keeps_misfits=self._options.is_scheduled)
         yield from reader.entries(self._texts(content, "utf-8-sig"))
         self.has_held_back = reader.has_held_back
+        self.misfits = reader.misfits
 
     def _finished(self, entries: Iterator[Entry]) -> Iterator[Entry]:
         """Yield the entries, except for a last one that may be unfinished."""

@@ -6,8 +6,8 @@ skipped, and all others are new, whatever their dates.
 
 Otherwise, the file has been rewritten or the state is new. If its log is old enough to have lost records to retention,
 an entry with an old date may have been deleted, or may be new with a false date. Likewise, editing or copying a file
-gives its entries other IDs, under which an erased one would return if overlap.py cannot recognize it. Such entries are
-withheld, and reported until the operator decides.
+gives its entries other IDs, under which an erased or numbered one would return if overlap.py cannot recognize it. Such
+entries are withheld, and reported until the operator decides.
 """
 
 from __future__ import annotations
@@ -93,6 +93,7 @@ class Schedule:
         identity = plan.identity.log
         prefix = self.state.prefix(identity, if_withheld=True)
         if prefix is None:
+            plan.original = self.state.original(plan.file, plan.survey.digest)
             return
         plan.log = self.state.log_of(identity)
         if _starts_with(plan.survey, prefix):
@@ -114,7 +115,8 @@ class Schedule:
         has_own_ids = "id" in survey.query or survey.reader.default_ids  # which survive an erasure and an edit
         original = self.state.original(plan.file, survey.digest)
         is_dated = survey.times.undated < survey.entries
-        if original and self._has_erasures and not has_own_ids and survey.options.overlap != "store":
+        may_go_unnoticed = self._has_erasures or plan.has_numbered_original
+        if original and may_go_unnoticed and not has_own_ids and survey.options.overlap != "store":
             yield from _old_entries(plan, new_ms=(original.last_ms, math.inf), is_start_old=not is_dated)
             return
 

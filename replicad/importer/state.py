@@ -107,10 +107,14 @@ class Original(NamedTuple):
     Attributes:
         last_ms: The time of its last dated entry, or infinity if it has none.
         known_since_s: See :meth:`State.known_since_s`.
+        log: The name of its log.
+        entries: Its length.
     """
 
     last_ms: float
     known_since_s: float
+    log: str
+    entries: int
 
 
 class _Run(NamedTuple):
@@ -269,7 +273,8 @@ class State:
     def original(self, file: LogFile, digest: bytes) -> Original | None:
         """Return the file that this one has replaced, or that has the same content."""
         query = """
-            SELECT max(last_ms), min(log_known_s) FROM prefixes WHERE digest = :digest OR key = :key
+            WITH originals AS (SELECT * FROM prefixes WHERE digest = :digest OR key = :key)
+            SELECT max(last_ms), (SELECT min(log_known_s) FROM originals), identity, entries FROM originals
         """
         row = self._database.execute(query, {"digest": digest, "key": os.fsencode(file.key)}).fetchone()
         return None if row[0] is None else Original(*row)

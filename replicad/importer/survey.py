@@ -7,14 +7,15 @@ from collections import Counter
 from collections.abc import Iterator, Mapping
 from hashlib import sha256
 from itertools import chain, islice
-from typing import Any
+from typing import IO, Any
 
 from multidict import MultiDict
 
 from replicad.importer import columns, time_fields
 from replicad.importer.exports import document_of, values_in, wrapper_headers
 from replicad.importer.files import BadFile, LogFile, OnBytes
-from replicad.importer.hashes import Sample, hash_input
+from replicad.importer.hashes import has_timestamp, hash_input
+from replicad.importer.keys import Keys
 from replicad.importer.listener import number_of, quoted
 from replicad.importer.options import Options, defaults_of
 from replicad.importer.reader import ENCODING_REMEDY, Reader
@@ -46,9 +47,13 @@ class Survey:
         flaws: The number of entries that will be stored without being recognized as events.
         years: How its lines without a year are dated, once that has been decided for all files.
         digest: A hash of all entries. Only scheduled imports compute it.
+        keys: Kept in ``spool``. In a file with timestamps, only those entries count, because banners and stack traces
+            recur in every log.
+        first_dated: The number of the first entry with a timestamp, or 0.
     """
 
-    def __init__(self, file: LogFile, options: Options, *, now_s: float) -> None:
+    def __init__(self, file: LogFile, options: Options, *, now_s: float, spool: IO[bytes] | None = None) -> None:
+        self._spool = spool
         self.file = file
         self.options = options
         self.reader = Reader(file, options, now_s=now_s)
@@ -64,7 +69,8 @@ class Survey:
         self.size_bytes = 0
         self.flaws = Counter[Flaw]()
         self.fingerprint = Fingerprint()
-        self.sample = Sample()
+        self.keys = Keys(self._spool)
+        self.first_dated = 0
         self.digest = b""
         self._not_utf8 = 0
         self._first_not_utf8 = ""
@@ -83,7 +89,7 @@ class Survey:
             self._check(on_bytes, is_first_attempt=False)
 
     def _doubtful(self, error: Unreadable) -> Clock:
-        if not self.options.allows_undated:
+        if not self.options.keeps_undated:
             raise error
         return self.clock._replace(doubt=str(error))
 
@@ -108,7 +114,8 @@ class Survey:
                 self._check_dated(stored)
                 self.file.check_content(size_bytes=self.size_bytes, entries=self.entries)
         self._check_dated(stored)
-        self.sample.finish(self.times.last)
+        self._check_readable()
+        self.keys.flush()
         self.digest = content_hash.digest()
 
     def _start_of(self, entries: Iterator[Entry]) -> list[Entry]:
@@ -138,8 +145,13 @@ class Survey:
             self.times.add(entry)
         except Unreadable as exc:
             raise BadFile(f"{self._place(entry)}: {exc}, or use --allow-undated") from exc
-        if self.length >= self.sample.next_number:
-            self.sample.add(self.length, entry, is_dated_file=bool(self.fingerprint.first))
+        if not self.fingerprint.first:
+            self.keys.add(entry)
+        elif entry is self.times.last or entry.key or has_timestamp(entry):
+            if not self.first_dated:
+                self.first_dated = self.length
+                self.keys = Keys(self._spool)
+            self.keys.add(entry)
 
     def _place(self, entry: Entry) -> str:
         return f"line {entry.position}" if self.reader.has_line_numbers else f"entry {self.entries}"
@@ -195,7 +207,7 @@ class Survey:
         return f"if {pointer} contains the events, import {what} with {each}"
 
     def _check_dated(self, start: list[Entry]) -> None:
-        if self.times.undated < self.entries or self.options.allows_undated or not self.entries:
+        if self.times.undated < self.entries or self.options.keeps_undated or not self.entries:
             return
         remedy = next(filter(None, map(_time_remedy, start)), "")
         arrays = _arrays_in(document_of(start[0].payload)) if start and self.reader.may_be_wrapped else []
@@ -208,6 +220,11 @@ class Survey:
         undated = "use --allow-undated to store it with the time of the import"
         raise BadFile(f"no event time was found in {where}; {remedy}, or {undated}")
 
+    def _check_readable(self) -> None:
+        """Raise BadFile if the options do not fit a live log's times, as opposed to a few of its lines."""
+        if self.times.doubt and 2 * self.times.undated > self.entries and not self.options.allows_undated:
+            raise BadFile(f"{self.times.doubt}, or use --allow-undated")
+
     def doubts(self) -> list[str]:
         """Describe the entries that are not stored as the user may expect."""
         notes = [
@@ -217,6 +234,9 @@ class Survey:
         if self._not_utf8:
             entries = number_of(self._not_utf8, "entry keeps", "entries keep")
             notes.append(f"{self._first_not_utf8}; {entries} such bytes, which no search matches; {ENCODING_REMEDY}")
+        if self.reader.misfits:
+            rows = number_of(self.reader.misfits, "row is", "rows are")
+            notes.append(f"{rows} stored as text, because of a wrong number of cells or doubtful quotes")
         if self.times.doubt:
             notes.append(self.times.doubt)
         if self.times.undated:

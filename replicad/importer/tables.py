@@ -198,7 +198,8 @@ class TableReader:
     Args:
         table: The file's layout.
         may_grow: Leave out a last row that may be unfinished, and set ``has_held_back``.
-        keeps_misfits: Keep a row with too few or too many cells as text, because it must not hold up a live log.
+        keeps_misfits: Keep a row with doubtful quotes or a wrong number of cells as text, because it must not hold up a
+            live log, and count it in ``misfits``.
     """
 
     def __init__(self, table: Table, *, may_grow: bool, keeps_misfits: bool = False) -> None:
@@ -216,26 +217,42 @@ class TableReader:
         self._names: list[str] = []  # of the latest header
         self._has_spaces = False  # after each delimiter
         self.has_held_back = False
+        self.misfits = 0
 
     def entries(self, texts: Iterable[str]) -> Iterator[Entry]:
         """Yield the rows in a file's text. Each one's ``position`` is its line. Raises BadFile."""
-        try:
-            for row in csv.reader(self._lines(texts), delimiter=self._table.delimiter, strict=True):
+        rows = csv.reader(self._lines(texts), delimiter=self._table.delimiter, strict=True)
+        while not self._is_at_end:
+            try:
+                row = next(rows, [])
                 # Many TSV writers do not escape quotes, so a value that starts with one could hide the next rows.
                 if self._table.delimiter == "\t" and self._spans_rows():
                     raise csv.Error("a quoted value spans lines that look like rows")
-                if len(self._row_lines) > 1 and not (self._table.is_certain or self._keeps_misfits):
-                    self._check_quotes(row)
-                if any(row) and (entry := self._entry(row)):
-                    yield entry
-                self._line += len(self._row_lines)
-                self._row_lines.clear()
-                self._row_chars = 0
-                self._row_delimiters = 0
-        except csv.Error as exc:
-            if not (self._may_grow and self._is_at_end) or self._spans_rows():
-                raise BadFile(f"the row in line {self._line} is invalid: {exc}; fix its quotes, or {AS_LINES}") from exc
+                entry = self._entry(row) if any(row) else None
+            except csv.Error as exc:
+                entry = self._invalid_row(exc)
+            if entry:
+                yield entry
+            self._line += len(self._row_lines)
+            self._row_lines.clear()
+            self._row_chars = 0
+            self._row_delimiters = 0
+
+    def _invalid_row(self, error: csv.Error) -> Entry | None:
+        """Raises BadFile."""
+        # Until a quote is closed, its row has no end, so it cannot be stored even as text.
+        is_misfit = self._keeps_misfits and self._header and not self._is_at_end
+        is_unfinished = (self._is_at_end and not self._spans_rows()) or (is_misfit and not self._is_terminated)
+        if self._may_grow and is_unfinished:
             self.has_held_back = True
+            return None
+        if is_misfit:
+            return self._as_text(original=b"")
+        raise BadFile(f"the row in line {self._line} is invalid: {error}; fix its quotes, or {AS_LINES}") from error
+
+    def _as_text(self, *, original: bytes) -> Entry:
+        self.misfits += 1
+        return Entry(None, "".join(self._row_lines).rstrip("\r\n").encode(), {}, position=self._line, original=original)
 
     def _check_quotes(self, row: list[str]) -> None:
         """Raise BadFile if a quoted value contains a line with the header's width and a time in the row's column."""
@@ -283,13 +300,14 @@ class TableReader:
             except BadFile:
                 if not self._keeps_misfits:
                     raise
-                text = "".join(self._row_lines).rstrip("\r\n")
-                return Entry(None, text.encode(), {}, position=self._line, original=original)
+                return self._as_text(original=original)
             payload = original if values == cells else _encoded(values) if values else b""
         return Entry(None, payload, {}, position=self._line, is_json=True, original=original)
 
     def _values(self, row: list[str]) -> dict[str, str]:
         """Return the cells that have a value, or none if the row is a comment. Raises BadFile."""
+        if len(self._row_lines) > 1 and not self._table.is_certain:
+            self._check_quotes(row)
         columns = len(self._header)
         if len(row) != columns:
             filled = _trimmed(row)

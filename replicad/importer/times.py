@@ -112,7 +112,7 @@ class Times:
         try:
             stated = self._read(text, entry) if text else self._inherited(entry)
         except Unreadable as exc:
-            if not self._options.allows_undated:
+            if not self._options.keeps_undated:
                 raise
             self.doubt = self.doubt or str(exc)
             stated = ""

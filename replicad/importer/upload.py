@@ -31,7 +31,7 @@ T = TypeVar("T")
 
 CHECK_S = 30.0
 REQUEST_BYTES = 4 << 20  # several frames, so that the gateway prepares one while the nodes store another
-MAX_RESPONSE_BYTES = 8 << 20
+MAX_RESPONSE_BYTES = 64 << 20  # a page of records, as JSON
 
 #: Statuses with which the gateway rejects particular entries. It reports problems of its own with other ones.
 _REJECTED = (HTTPStatus.BAD_REQUEST, HTTPStatus.REQUEST_ENTITY_TOO_LARGE)
@@ -104,7 +104,7 @@ class Uploader:
         on_retry: Callable[[str], None],
     ) -> None:
         self._url = url
-        self._routing = {name: query[name] for name in ("stream", "stream_from", "stream_prefix") if name in query}
+        self.routing = {name: query[name] for name in ("stream", "stream_from", "stream_prefix") if name in query}
         self._headers = {"Authorization": f"Bearer {token}", "Content-Type": "application/octet-stream"}
         self._timeout_s = timeout_s
         self._on_retry = on_retry
@@ -142,10 +142,15 @@ class Uploader:
             principal = _response(self._send("/v1/principal", None, timeout_s=timeout_s), expected="name")
         except UploadFailed as exc:
             return exc.status in (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
-        stream = self._routing.get("stream")
+        stream = self.routing.get("stream")
         if stream and not Streams.of(principal.get("streams", ())).includes(stream):
             return True
         return Role.WRITER not in principal.get("roles", ())
+
+    def get(self, path: str, parameters: Mapping[str, str] = _NO_LABELS, *, expected: str) -> dict[str, Any]:
+        """Return a JSON object that has the member ``expected``. Raises like :meth:`post`."""
+        path = f"{path}?{urlencode(parameters)}" if parameters else path
+        return self._confirmed(self._send(path, None, timeout_s=self._timeout_s), path, None, expected=expected)
 
     def post(self, items: Iterable[tuple[Item, Mapping[str, str], int]]) -> Mapping[int, Stored]:
         """Store items in order, each with its labels and the number of its file, and return each file's result.
@@ -198,7 +203,7 @@ class Uploader:
                 start += length
 
     def _path(self, **parameters: str) -> str:
-        return f"{IMPORT_PATH}?{urlencode(self._routing | parameters)}"
+        return f"{IMPORT_PATH}?{urlencode(self.routing | parameters)}"
 
     def _exchange(
         self, path: str, requests: Iterator[tuple[T, Request]], *, expected: str
@@ -214,7 +219,7 @@ class Uploader:
                 response = self._confirmed(sent, path, body, expected=expected)
             yield subject, response
 
-    def _confirmed(self, sent: _Sent, path: str, body: bytes, *, expected: str) -> dict[str, Any]:
+    def _confirmed(self, sent: _Sent, path: str, body: bytes | None, *, expected: str) -> dict[str, Any]:
         """Return the response to a request, which is repeated until it succeeds."""
         give_up_at = None
         attempts = count()

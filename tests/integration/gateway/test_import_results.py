@@ -59,6 +59,11 @@ class Site:
         assert result.code == code, result.err
         return result
 
+    def load_with(self, release: Path, *options: str) -> None:
+        command = [sys.executable, "-m", "replicad.cli", "import", f"--stream={self.stream}", *options]
+        environment = self.cli.env | {"PYTHONPATH": str(release)}
+        subprocess.run([*command, str(self.directory)], cwd=release, env=environment, check=True)
+
     def post(self, path: str, body: str, headers: Any = None, **query: Any) -> requests.Response:
         with requests.Session() as http:
             http.trust_env = False
@@ -338,6 +343,8 @@ OVERLAPS: dict[str, tuple[dict[str, str], dict[str, str], int]] = {
     "first line removed": ({"app.log": numbered(range(2))}, {"app.log": numbered(range(1, 50))}, 48),
     "next export": ({"1.log": numbered(range(900))}, {"2.log": numbered(range(1800, 898, -1))}, 901),
     "wider export": ({"1.log": numbered(range(5000, 5070))}, {"2.log": numbered(range(20_000))}, 19_930),
+    "concatenated": ({"1.log": numbered(range(4321, 4326))}, {"2.log": numbered(range(9000))}, 8995),
+    "one line amid a rewrite": ({"app.log": numbered([777])}, {"app.log": numbered(range(2000))}, 1999),
     "export since the last second": (
         {"e-2025-03-14.log": numbered(range(40))},
         {"e-2025-03-14.log": numbered(range(40)), "e-2025-03-15.log": numbered(range(39, 80))},
@@ -418,6 +425,31 @@ def test_ragged_row_does_not_hold_up_a_scheduled_import(site: Site) -> None:
     assert (site.count(), site.count("action:in")) == (3, 2)
 
 
+@pytest.mark.parametrize("row", [f'{TIME},"bo,out\n{TIME},di,out\n{TIME},ed",out', f'{TIME},"di"x,out'])
+def test_scheduled_import_keeps_doubtful_quotes_as_text(site: Site, row: str) -> None:
+    options = [f"--state={site.directory}-state", "--modified-since=7d"]
+    table = f"timestamp,user,action\n{TIME},mira,in\n{row}\n{TIME},cy,in\n"
+    site.write({"audit.csv": table}, NOW)
+    assert "1 row is stored as text" in site.load(*options).err
+    site.write({"audit.csv": f"{table}{TIME},al,in\n"}, NOW)
+    site.load(*options)
+    assert (site.count(), site.count("action:in"), site.count("action:out")) == (4, 3, 0)
+    assert site.records()[1].payload.decode() == row
+
+
+@pytest.mark.parametrize(
+    ("timestamp", "remedy"),
+    [("03/04/2025 09:30:00", "--time-format=dmy"), ("2025-04-03 11:30:00 CEST", "--timezone=Europe/Berlin")],
+)
+def test_scheduled_import_waits_for_the_option_that_its_times_need(site: Site, timestamp: str, remedy: str) -> None:
+    options = [f"--state={site.directory}-state", "--modified-since=7d"]
+    site.write({"a.csv": f"time,user\n{timestamp},mira\n", "b.log": f"{numbered([1, 2])}{timestamp} forged\n"}, NOW)
+    assert remedy.partition("=")[0] in site.load(*options, code=ExitCode.STORAGE).err
+    assert (site.count("import.file:a.csv"), site.count("import.file:b.log")) == (0, 3)
+    site.load(*options, remedy)
+    assert site.times()[-1] == "2025-04-03T09:30"
+
+
 def test_small_files_share_their_commits(site: Site) -> None:
     site.write({f"{number}.log": numbered([number]) for number in range(300)})
     files = site.load("--output=json").objects
@@ -465,8 +497,7 @@ def test_import_that_0_9_began_continues(site: Site, release_0_9: Path, is_sched
     if is_scheduled:
         options += [f"--state={site.directory}-state", "--modified-since=7d"]
     site.write({name: content for name, (content, _) in CONVERTED.items()}, NOW)
-    command = [sys.executable, "-m", "replicad.cli", "import", f"--stream={site.stream}", *options, str(site.directory)]
-    subprocess.run(command, cwd=release_0_9, env=site.cli.env | {"PYTHONPATH": str(release_0_9)}, check=True)
+    site.load_with(release_0_9, *options)
     assert site.count("import.file:u_ex.log") == 2
     total = site.count()
     site.write({name: content + line for name, (content, line) in CONVERTED.items()}, NOW)
@@ -476,6 +507,32 @@ def test_import_that_0_9_began_continues(site: Site, release_0_9: Path, is_sched
     site.write({"audit.csv": CONVERTED["audit.csv"][0].replace("bo", "redacted")}, NOW)
     site.load(*options, code=ExitCode.STORAGE)
     assert site.count("redacted") == 0
+
+
+def test_file_that_0_9_imported_is_recognized_after_it_was_trimmed_or_moved(site: Site, release_0_9: Path) -> None:
+    site.cli = site.cli.with_env(AUTH_TOKEN=TOKEN)
+    lines = [f"Mar  4 09:30:{second:02} web-1 app: line\n" for second in range(20)]
+    table = "time,user,error\n" + numbered(range(20), ",mira,").replace(" ", "")
+    site.write({"trimmed.log": "".join(lines), "sorted.log": numbered(range(20)), "a/table.csv": table})
+    site.load_with(release_0_9)
+    shutil.rmtree(site.directory)
+    site.write({"trimmed.log": "".join(lines[1:]), "sorted.log": numbered(range(30, -1, -1)), "b/table.csv": table})
+    site.write({"other-server.log": numbered(range(20), "reply")})
+    assert site.load(code=ExitCode.STORAGE).err.count("an earlier release has imported") == 3
+    assert site.count() == 60 + 20
+    site.load("--overlap=store")
+    site.load()
+    assert site.count() == 80 + 19 + 31 + 20
+
+
+def test_scheduled_import_withholds_what_0_9_imported_before_a_file_was_trimmed(site: Site, release_0_9: Path) -> None:
+    options = [f"--state={site.directory}-state", "--modified-since=7d"]
+    site.write({"app.log": numbered(range(20))}, NOW)
+    site.load_with(release_0_9, *options)
+    site.write({"app.log": numbered(range(1, 23))}, NOW)
+    assert "19 entries" in site.load(*options, code=ExitCode.STORAGE).err
+    site.load(*options, "--missed=ignore")
+    assert site.count() == 23
 
 
 @pytest.mark.parametrize("rotated", ["old/auth.log.1", "auth.log.1.old"])
