@@ -1,4 +1,8 @@
-"""Keep the keys of checked files, so that asking the log about all of them does not take another pass."""
+"""Keep the keys of checked files, so that asking the log about them does not take another pass.
+
+Looking up a key costs about half as much as posting its entry, and more in a large log. Beyond the start of a file,
+only as many are therefore kept as it takes to find any matches that are too many in a row for a coincidence.
+"""
 
 from __future__ import annotations
 
@@ -13,6 +17,8 @@ from replicad.importer.hashes import content_of
 from replicad.ingest.entry import Entry
 from replicad.ingest.imports import CHAIN_BYTES, LOOKUP_ENTRIES, Item
 
+#: Matches are a coincidence only if they are fewer than this in a row, and than one entry in this many.
+COINCIDENCE = 5
 MEMORY_BYTES = 4 << 20  # about 150,000 keys
 
 _NO_HEADERS: Mapping[str, str] = {}
@@ -25,22 +31,35 @@ def new_spool() -> IO[bytes]:
 
 
 class Keys:
-    """What identifies each entry of a file regardless of its position. Without a spool, nothing is kept."""
+    """What identifies the entries of a file regardless of their position. Without a spool, nothing is kept."""
 
     def __init__(self, spool: IO[bytes] | None) -> None:
         self._spool = spool
+        self._entries = 0
+        self._last: Entry | None = None  # unless it has been kept
         self._extents: list[tuple[int, int]] = []  # position and size
         self._pending: list[tuple[str, str, bytes]] = []
 
     def add(self, entry: Entry) -> None:
         """Raises BadFile."""
-        if self._spool:
+        self._entries += 1
+        self._last = entry
+        if self._entries <= LOOKUP_ENTRIES or self._entries % COINCIDENCE == 0:
+            self._keep_last()
+
+    def finish(self) -> None:
+        """Keep the last entry too, with which another export may begin. Raises BadFile."""
+        self._keep_last()
+        self._flush()
+
+    def _keep_last(self) -> None:
+        if self._spool and (entry := self._last):
             self._pending.append((entry.stream_value, entry.key or "", b"" if entry.key else content_of(entry)))
             if len(self._pending) == LOOKUP_ENTRIES:
-                self.flush()
+                self._flush()
+        self._last = None
 
-    def flush(self) -> None:
-        """Raises BadFile."""
+    def _flush(self) -> None:
         if self._spool and self._pending:
             try:
                 position = self._spool.seek(0, os.SEEK_END)
@@ -51,7 +70,7 @@ class Keys:
             self._pending = []
 
     def batches(self) -> Iterator[list[Item]]:
-        """Yield the flushed entries, with only enough to derive their keys."""
+        """Yield the kept entries, with only enough to derive their keys."""
         for position, size_bytes in self._extents:
             assert self._spool is not None
             self._spool.seek(position)

@@ -20,6 +20,7 @@ from pathlib import Path
 from replicad.importer.exports import WRAPPER_PREFIX, document_of
 from replicad.importer.files import BadFile, OtherSettings
 from replicad.importer.hashes import Hashed, hashed
+from replicad.importer.keys import COINCIDENCE
 from replicad.importer.listener import number_of
 from replicad.importer.options import defaults_of
 from replicad.importer.plan import Fate, Plan
@@ -37,8 +38,6 @@ FILE_HEADER = f"{IMPORT_PREFIX}file"
 SOURCE_HEADER = f"{IMPORT_PREFIX}source"
 VERSION_HEADER = f"{IMPORT_PREFIX}version"  # only for undated files; see Plan.version
 
-#: Matches are a coincidence only if they are fewer than this in a row, and than one entry in this many.
-COINCIDENCE = 5
 NUMBERED_PROBES = 16  # spread over the file, because retention may have deleted its start
 MAX_BOUNDARY = 10_000  # entries in the second in which a log was rotated
 

@@ -84,9 +84,10 @@ class Plan:
     def change_fates(self, old: Fate, new: Fate) -> None:
         self.fates = self.fates.replace(bytes([old]), bytes([new]))
 
-    def load(self) -> None:
+    def load(self) -> list[Hashed]:
         """Keep the entries of a small file in memory, until :meth:`unload`. Raises BadFile."""
         self._loaded = list(self.entries())
+        return self._loaded
 
     def unload(self) -> None:
         self._loaded = None

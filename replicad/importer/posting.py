@@ -6,6 +6,7 @@ from abc import abstractmethod
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
+from itertools import chain
 from pathlib import Path
 
 from replicad.errors import CommandRejected, ExitCode
@@ -73,7 +74,7 @@ class Poster:
         self._group: list[Plan] = []
         self._group_bytes = 0
         self._group_logs = set[Path]()
-        self._group_keys = set[str | bytes]()
+        self._group_keys = set[str | bytes]()  # of all of its entries
 
     def post(self, plans: Sequence[Plan], progress: Iterable[OnBytes]) -> None:
         """Post the files, and report each result. Raises CommandRejected if the gateway stays unavailable."""
@@ -83,18 +84,16 @@ class Poster:
             # The state must know that a file has been rotated before it meets the successor.
             if self._group_bytes + size_bytes > GROUP_BYTES or (self._schedule and log in self._group_logs):
                 self._flush(on_bytes)
-            keys = set[str | bytes]()
             try:
                 if self._schedule:
                     self._schedule.resume(plan)
-                if size_bytes <= GROUP_BYTES:
-                    plan.load()
-                    keys.update(item.key or item.content for items in plan.survey.keys.batches() for item in items)
+                keys = {entry.entry.key or entry.content for entry in plan.load()} if size_bytes <= GROUP_BYTES else ()
             except BadFile as exc:
                 self._skip(plan, exc)
                 continue
             # An overlap is noticed only in the log, so the earlier file must get there first.
-            if not self._group_keys.isdisjoint(keys):
+            items = chain.from_iterable(plan.survey.keys.batches() if self._group else ())
+            if any((item.key or item.content) in self._group_keys for item in items):
                 self._flush(on_bytes)
             self._group.append(plan)
             self._group_bytes += size_bytes

@@ -115,7 +115,7 @@ class Survey:
                 self.file.check_content(size_bytes=self.size_bytes, entries=self.entries)
         self._check_dated(stored)
         self._check_readable()
-        self.keys.flush()
+        self.keys.finish()
         self.digest = content_hash.digest()
 
     def _start_of(self, entries: Iterator[Entry]) -> list[Entry]:

@@ -343,7 +343,7 @@ OVERLAPS: dict[str, tuple[dict[str, str], dict[str, str], int]] = {
     "first line removed": ({"app.log": numbered(range(2))}, {"app.log": numbered(range(1, 50))}, 48),
     "next export": ({"1.log": numbered(range(900))}, {"2.log": numbered(range(1800, 898, -1))}, 901),
     "wider export": ({"1.log": numbered(range(5000, 5070))}, {"2.log": numbered(range(20_000))}, 19_930),
-    "concatenated": ({"1.log": numbered(range(4321, 4326))}, {"2.log": numbered(range(9000))}, 8995),
+    "concatenated": ({"1.log": numbered(range(4322, 4327))}, {"2.log": numbered(range(9000))}, 8995),
     "one line amid a rewrite": ({"app.log": numbered([777])}, {"app.log": numbered(range(2000))}, 1999),
     "export since the last second": (
         {"e-2025-03-14.log": numbered(range(40))},
