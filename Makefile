@@ -66,7 +66,7 @@ $(READY): $(RUN_READY)
 
 # Runtime dependencies only. The development tools are added in place, because `make run` may still be running.
 $(RUN_READY): requirements/dev.txt pyproject.toml scripts/make_venv.sh
-	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway,archive]"
+	@PYTHON="$(PYTHON)" scripts/make_venv.sh $(VENV) --constraint requirements/dev.txt --editable ".[gateway,archive,rules]"
 	@touch $@
 
 # The controller's environment. `replicad-cli import` needs the gateway extra, which includes what `erase` and `verify` need.

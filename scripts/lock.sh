@@ -16,7 +16,7 @@ lock() { # lock NAME UV-ARGUMENTS...
 }
 
 # With the default strategy, Python 3.15 would have its own versions of other packages besides grpcio.
-lock dev pyproject.toml --extra gateway --group dev --fork-strategy fewest
+lock dev pyproject.toml --extra gateway --extra rules --group dev --fork-strategy fewest
 lock docs pyproject.toml --extra gateway --group docs --constraint requirements/dev.txt # the docs import every program
 lock ansible --group ansible --constraint requirements/dev.txt # installed with replicad
 lock release --group release

@@ -19,7 +19,7 @@ lock() { # lock NAME PYTHON-VERSION UV-ARGUMENTS...
 lock bootstrap 3.10 --group runtime-bootstrap # runs on the build machine's Python; Ubuntu 22.04 has 3.10
 lock build "$python" --group runtime-build
 lock sqlite "$python" --group runtime-sqlite
-lock main "$python" pyproject.toml --extra gateway
+lock main "$python" pyproject.toml --extra gateway --extra rules
 # shellcheck disable=SC2046
 lock archive "$python" pyproject.toml --extra archive $(sed -n 's/^\(.*\)==.*/--no-emit-package=\1/p' $locks/main.txt)
 

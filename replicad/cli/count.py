@@ -13,7 +13,7 @@ from typing import Any
 import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run
-from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option, rule_option
 from replicad.cli.options import FORMATS, Session, common_options, epilog, offset, timeout_option, timestamp
 from replicad.cli.output import Output
 from replicad.cli.records import field_names
@@ -140,6 +140,7 @@ Examples:
     ),
 )
 @count_options
+@rule_option
 @level_option(COMMITTED_LEVELS)
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @click.option("--scan", is_flag=True, help="Bypass the search index; much slower, but authoritative.")

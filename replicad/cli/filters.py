@@ -55,6 +55,10 @@ class QueryCommand(click.Command):
 
     def invoke(self, ctx: click.Context) -> Any:
         try:
+            if rule := ctx.params.pop("rule", None):
+                from replicad.cli.saved_queries import apply_rule  # noqa: PLC0415 - slow to import
+
+                apply_rule(rule, ctx.obj, ctx.params)
             return super().invoke(ctx)
         except BadRequest as error:
             query = ctx.params["query"]
@@ -103,6 +107,9 @@ def _joined_query(_ctx: click.Context, _parameter: click.Parameter, arguments: t
                 "the whole query in single quotes and any phrases in double quotes"
             )
     return " ".join(parts) or None
+
+
+rule_option = click.option("--rule", metavar="NAME", help="Only records that match the query of this alerting rule.")
 
 
 def level_option(levels: Sequence[str]) -> Callable[[Callable[..., None]], Callable[..., None]]:

@@ -13,7 +13,7 @@ import click
 from replicad.cli.around import DEFAULT_NEIGHBORS, check_around_options, surrounding_batches
 from replicad.cli.connect import DEFAULT_TIMEOUT, find_encryption, make_client, run
 from replicad.cli.errors import service_failure
-from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option
+from replicad.cli.filters import QUERY_HELP, HintPrinter, QueryCommand, filter_options, level_option, rule_option
 from replicad.cli.options import (
     FORMATS,
     Session,
@@ -172,6 +172,7 @@ Examples:
 @level_option(LEVELS)
 @click.option("--min-offset", type=offset, metavar="N", help="Wait until the node has the record at this offset.")
 @filter_options
+@rule_option
 @printing_options
 @click.option("--scan", is_flag=True, help="Bypass the search index; much slower, but authoritative.")
 @key_file_option(KEY_FILE_HELP)

@@ -55,6 +55,10 @@ SECTIONS: dict[str, dict[str, Listed]] = {
         "fields": Listed("fields", "List the fields in recent records, with an example value for each."),
         "outcome": Listed("outcome", "Show whether a message is in the log, and at which offset."),
     },
+    "Alerts": {
+        "rules": Listed("rules", "Test and run the rules that raise alerts."),
+        "alerts": Listed("alerts", "List and acknowledge alerts, sign a day's review, and report on a period."),
+    },
     "Consumers": {
         "consume": Listed("consume", "Deliver each record to a command at least once, tracking the position."),
         "consumers": Listed("consumers", "List, add, reset and remove named consumers."),
@@ -116,7 +120,8 @@ Environment:
   AUTH_TOKEN                access token (not available as an option, because
                             `ps` would expose it to all users)
   REPLICAD_STREAM           default --stream for posts and reads
-  REPLICAD_HTTP             URL of the gateway, for `import`
+  REPLICAD_HTTP             URL of the gateway, for `import` and for links
+                            in notifications
   REPLICAD_CA               CA bundle for verifying nodes; enables TLS
   REPLICAD_CERTIFICATE      client certificate, for a node's mutual_address
   REPLICAD_KEY              private key for the client certificate

@@ -22,6 +22,8 @@ EXTRAS = {
     ),
     "gateway": ("aiohttp", "dateutil", "multidict"),
     "archive": ("pyarrow", "boto3"),
+    "rules": ("apprise",),
+    "sigma": ("sigma",),
 }
 #: The oldest tested version in each grpcio series that a node accepts. pyproject.toml gives the reason.
 TESTED_GRPCIO = ((1, 83, 2), (1, 86, 1))
@@ -45,7 +47,8 @@ def missing_extra(extra: str) -> str:
 
 def extra_of(module: str | None) -> str:
     """Return the extra that installs this module, or an empty string if there is none."""
-    return next((extra for extra, modules in EXTRAS.items() if module in modules), "")
+    package = (module or "").partition(".")[0]
+    return next((extra for extra, modules in EXTRAS.items() if package in modules), "")
 
 
 def untested_grpcio(version: str) -> str:

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
-from replicad.errors import BadRequest
+from replicad.errors import BadRequest, ExitCode
+from replicad.rules.file import load_rules
+from tests.support.commandline import CommandLine
 from tests.support.queries import checked_parse, event_with
 
 elasticsearch = pytest.importorskip("sigma.backends.elasticsearch", reason="only in the environment for development")
@@ -78,3 +82,25 @@ def test_a_rule_with_keywords_and_exceptions_finds_its_events() -> None:
 def test_rule_that_no_query_can_express_is_rejected(selection: object) -> None:
     with pytest.raises(BadRequest):
         checked_parse(query_of(selection=selection))
+
+
+def test_convert_names_what_it_cannot_translate_and_prints_the_rest(tmp_path: Path) -> None:
+    rule = "{title: Trail stopped, author: A, level: high, logsource: {product: aws}, detection: {s: %s, condition: s}}"
+    files = {
+        "a.yml": rule % "{eventName: StopLogging}",
+        "b.yaml": rule % "{message|contains: stopped}",
+        "whole-message.yml": rule % "{message: stopped}",
+        "field-reference.yml": rule % "{a|fieldref: b}",
+        "too-long.yml": rule % f"{{a: {[f'value{number}' for number in range(500)]}}}",
+        "no-rule.yml": "[1]",
+        "no-yaml.yml": "{",
+    }
+    for name, content in files.items():
+        (tmp_path / name).write_text(content)
+    result = CommandLine({}).run("rules", "convert", "--stream=aws", str(tmp_path))
+    assert result.code == ExitCode.CONFIG
+    assert [name for name in files if name not in result.err] == ["a.yml", "b.yaml"]
+    (tmp_path / "rules").write_text(result.out)
+    first, second = load_rules(tmp_path / "rules").rules
+    assert (first.name, second.name) == ("trail-stopped", "trail-stopped-2")
+    assert (first.query, first.stream, first.severity) == ("eventName:StopLogging", ("aws",), "critical")

@@ -1,0 +1,228 @@
+"""The ``replicad-cli alerts`` commands."""
+
+from __future__ import annotations
+
+from collections.abc import Awaitable, Callable
+from datetime import UTC, date, datetime, timedelta
+from functools import partial
+from typing import TypeVar
+
+import click
+
+from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
+from replicad.cli.options import (
+    FORMATS,
+    CommandGroup,
+    Session,
+    common_options,
+    epilog,
+    offset,
+    timeout_option,
+    timestamp,
+)
+from replicad.cli.output import Output
+from replicad.client import AsyncClient
+from replicad.rules import review
+from replicad.rules.alert_log import STREAM, AlertLog, Type, one_of
+from replicad.rules.description import sentence_of, values_of
+from replicad.rules.review import Day, Statement
+from replicad.text.csv_text import csv_head, csv_line
+from replicad.text.human import count_text, escape_text
+from replicad.text.json_text import time_text
+
+T = TypeVar("T")
+
+_timeout_option = timeout_option(DEFAULT_TIMEOUT, "How long to wait for each response.")
+
+
+def _with_log(session: Session, timeout_s: float, work: Callable[[AlertLog], Awaitable[T]]) -> T:
+    async def open_and_work(client: AsyncClient) -> T:
+        return await work(await AlertLog.open(client))
+
+    return run_with_client(session, open_and_work, timeout_s=timeout_s)
+
+
+def number(text: str) -> int:
+    """Parse an alert's number."""
+    return offset(text, "an alert's number")
+
+
+def day(text: str) -> date:
+    """Parse a day."""
+    return timestamp(text).astimezone(UTC).date()
+
+
+def _minute(time_ms: int) -> str:
+    return f"{time_text(time_ms)[:16]}Z"
+
+
+def _statement_fields(verb: str, statement: Statement | None) -> dict[str, str | None]:
+    author, time, note = (statement.author, time_text(statement.time_ms), statement.note) if statement else [None] * 3
+    return {f"{verb}_by": author, f"{verb}_at": time, "note": note}
+
+
+@click.group(
+    "alerts",
+    cls=CommandGroup,
+    invoke_without_command=True,
+    epilog=epilog(
+        """\
+JSON fields: alert, time, values, acknowledged_by, acknowledged_at, note,
+  and those of the alert's record (docs/reference/rules.md).""",
+        """\
+Examples:
+  # List the alerts that nobody has acknowledged
+  replicad-cli alerts""",
+    ),
+)
+@click.option("--all", "includes_all", is_flag=True, help="Include the acknowledged alerts.")
+@click.option("--rule", metavar="NAME", help="Only the alerts of this rule.")
+@click.option("--since", type=timestamp, metavar="TIME", help="Only the alerts raised at or after this time.")
+@_timeout_option
+@common_options
+@click.pass_obj
+def command(
+    session: Session, *, includes_all: bool, rule: str | None, since: datetime | None, timeout_s: float
+) -> None:
+    """List and acknowledge alerts, sign a day's review, and report on a period.
+
+    Without a subcommand, this command lists the open alerts, with the values that your token can read.
+    """
+    if click.get_current_context().invoked_subcommand:
+        return
+    output = Output(session)
+
+    async def show(log: AlertLog) -> None:
+        alerts = await review.alerts_with_acknowledgments(log, one_of("rule", [rule]) if rule else "", since=since)
+        rows = []
+        for entry, acknowledgment in alerts.values():
+            if includes_all or not acknowledgment:
+                alert = entry.alert
+                values = await values_of(alert, log)
+                cells = [str(entry.offset), _minute(entry.time_ms), alert.severity, alert.rule]
+                if includes_all:
+                    cells.append(escape_text(acknowledgment.author) if acknowledgment else "-")
+                cells += ["-" if alert.record is None else str(alert.record), sentence_of(alert, values, escape_text)]
+                fields = {"alert": entry.offset, "time": time_text(entry.time_ms), **alert._asdict(), "values": values}
+                rows.append((cells, fields | _statement_fields("acknowledged", acknowledgment)))
+        titles = [
+            "ALERT",
+            "RAISED",
+            "SEVERITY",
+            "RULE",
+            *(["ACKNOWLEDGED BY"] if includes_all else []),
+            "RECORD",
+            "WHAT",
+        ]
+        output.table(titles, rows)
+        if not rows and await log.newest(Type.RULES):
+            output.hint("there are no such alerts" if includes_all else "there are no open alerts")
+        elif not rows:
+            output.note(
+                f"no rules have been run by {' or '.join(sorted(log.runners))}; see `replicad-cli rules --help`"
+            )
+
+    _with_log(session, timeout_s, show)
+
+
+@command.command(
+    "ack",
+    epilog=epilog(
+        """\
+Examples:
+  # Close an alert
+  replicad-cli alerts ack 4711 "INC-7, key rotated\""""
+    ),
+)
+@click.argument("alerts", metavar="ALERT...", nargs=-1, required=True, type=number)
+@click.argument("note")
+@_timeout_option
+@common_options
+@click.pass_obj
+def acknowledge(session: Session, *, alerts: tuple[int, ...], note: str, timeout_s: float) -> None:
+    """Record under your name that alerts have been dealt with."""
+    if note.isdecimal():
+        raise click.UsageError("the last argument must be a note; add one that says what was found or done")
+    _with_log(session, timeout_s, lambda log: review.acknowledge(log, alerts, note))
+    Output(session).show_completed(f"acknowledged {count_text(len(alerts), 'alert')}", {"acknowledged": alerts})
+
+
+@command.command(
+    "sign",
+    epilog=epilog(
+        """\
+Examples:
+  # Record yesterday's review
+  replicad-cli alerts sign yesterday reviewed"""
+    ),
+)
+@click.argument("signed", metavar="DAY", type=day)
+@click.argument("note")
+@_timeout_option
+@common_options
+@click.pass_obj
+def sign(session: Session, *, signed: date, note: str, timeout_s: float) -> None:
+    """Record under your name that a day, in UTC, has been reviewed."""
+
+    async def sign_and_report(log: AlertLog) -> list[Day]:
+        await review.sign(log, signed, note)
+        return await review.report(log, signed, signed + timedelta(days=1))
+
+    [row] = _with_log(session, timeout_s, sign_and_report)
+    text = f"signed {signed}: {count_text(row.alerts, 'alert')}, {row.open} open; evaluated: {row.evaluated}"
+    Output(session).show_completed(text, _day_fields(row))
+
+
+def _day_fields(row: Day) -> dict[str, object]:
+    counts = {"day": row.day.isoformat(), "evaluated": row.evaluated, "alerts": row.alerts, "open": row.open}
+    return {**counts, **_statement_fields("signed", row.signature), "reviewed": row.reviewed}
+
+
+@command.command(
+    "report",
+    epilog=epilog(
+        """\
+JSON fields: day, evaluated, alerts, open, signed_by, signed_at, note,
+  reviewed.
+Evidence output has every record of the alert stream from --since on,
+  because acknowledgments and signatures come after their day.""",
+        """\
+Examples:
+  # Report on the last week
+  replicad-cli alerts report --since 7d""",
+    ),
+)
+@click.option("--since", "first", type=day, default="7d", metavar="DAY", show_default=True, help="The first day.")
+@click.option("--until", "stop", type=day, metavar="DAY", help="The day after the last.  [default: tomorrow]")
+@_timeout_option
+@partial(common_options, formats=(*FORMATS, "csv", "evidence"))
+@click.pass_obj
+def report(session: Session, *, first: date, stop: date | None, timeout_s: float) -> None:
+    """Show for each day, in UTC, whether it was evaluated and signed, and how many alerts are open."""
+    output = Output(session)
+
+    async def export(client: AsyncClient) -> None:
+        async for line in client.evidence(stream=STREAM, since=review.start_of(first)):
+            output.write(line)
+
+    if session.evidence:
+        run_with_client(session, export, timeout_s=timeout_s)
+        return
+    rows = _with_log(session, timeout_s, lambda log: review.report(log, first, stop or date.max))
+    reviewed = sorted(set[str]().union(*(row.reviewed for row in rows)))
+    if session.csv:
+        output.as_utf8()
+        output.write(csv_head(["day", "evaluated", "alerts", "open", "signed_by", "signed_at", "note", *reviewed]))
+        for row in rows:
+            signature = _statement_fields("signed", row.signature).values()
+            counts = map(row.reviewed.get, reviewed)
+            output.write(csv_line([row.day.isoformat(), row.evaluated, row.alerts, row.open, *signature, *counts]))
+        return
+    titles = ["DAY", "EVALUATED", "ALERTS", "OPEN", "SIGNED BY", "SIGNED AT", *reviewed]
+    output.table(titles, [(_day_cells(row, reviewed), _day_fields(row)) for row in rows])
+
+
+def _day_cells(row: Day, reviewed: list[str]) -> list[str]:
+    signed = [escape_text(row.signature.author), _minute(row.signature.time_ms)] if row.signature else ["-", "-"]
+    counts = [str(row.reviewed.get(name, "-")) for name in reviewed]
+    return [row.day.isoformat(), row.evaluated, str(row.alerts), str(row.open), *signed, *counts]

@@ -1,0 +1,325 @@
+"""Find the alerts that a rule raises for a range of offsets.
+
+New records are selected by offset, and windows use event time. A late event then counts toward its own window, and a
+shipper's backlog is no attack. However, writers choose event times, so a false one must hide nothing: a threshold is
+also applied to arrival times, and a very old match is still reported. Both raise one alert per author.
+
+Whether a record raises an alert depends only on the records up to it, so passes may divide the log in any way.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import suppress
+from datetime import datetime, timedelta
+from functools import partial
+from hashlib import sha256
+from itertools import islice
+from typing import Any, NamedTuple
+
+from replicad.client import Record
+from replicad.log.record import HISTORY_HEADER
+from replicad.query.event import EVENT_TIME, Event
+from replicad.query.times import EPOCH
+from replicad.rules.alert_log import STREAM, Alert, AlertLog, Kind, Type, one_of
+from replicad.rules.file import MAX_TIME_RANGES, Rule
+from replicad.rules.windows import Windows
+from replicad.text.json_text import time_text
+from replicad.text.units import DAY_S
+
+STEP_OFFSETS = 200_000  # a scan of these takes a few seconds if they are not indexed yet
+STEP_MATCHES = 10_000
+MAX_EARLIER_MATCHES = 50_000  # in the windows of one step
+MAX_GROUPS = 64  # per record
+MAX_VALUE_CHARS = 128  # a longer value is kept as a hash
+MISDATED_MS = int(1000 * DAY_S)  # between event time and arrival; more than any time zone accounts for
+AUTHOR_QUIET_MS = 3_600_000  # at least, for the alerts that are about an author
+SILENCE_LOOK_BACK_MS = int(7000 * DAY_S)  # before the silence, for the groups that are expected
+
+IS_HISTORY = f"@header.{HISTORY_HEADER}:*"
+_BY_AUTHOR = (Kind.OLD, Kind.BACKLOG, Kind.UNDECIDED)
+
+Group = tuple[str | None, ...]
+
+
+class Match(NamedTuple):
+    """What evaluation needs of a record."""
+
+    offset: int
+    author: str
+    arrival_ms: int
+    event_ms: int
+    groups: Sequence[Group]
+    weight: float
+
+    @property
+    def is_misdated(self) -> bool:
+        return abs(self.event_ms - self.arrival_ms) > MISDATED_MS
+
+
+def moment(time_ms: float) -> datetime:
+    return EPOCH + timedelta(milliseconds=max(0, time_ms))
+
+
+def filters_of(rule: Rule, condition: str = f"NOT {IS_HISTORY}") -> dict[str, Any]:
+    """Return the filters for a rule's records. By default, these exclude one-time imports."""
+    query = f"NOT @stream:={STREAM} {condition}"
+    return {"query": f"{query} ({rule.query})" if rule.query else query, "stream": rule.stream or False}
+
+
+def groups_of(event: Event, by: Sequence[str]) -> list[Group]:
+    """Return the combinations of values, in an order that is the same in every process."""
+    groups = islice(event.combinations(by), 64 * MAX_GROUPS)
+    return sorted(groups, key=lambda group: [(value is None, value) for value in group])[:MAX_GROUPS]
+
+
+def _shortened(group: Group) -> Group:
+    return tuple(
+        sha256(value.encode(errors="replace")).hexdigest() if value and len(value) > MAX_VALUE_CHARS else value
+        for value in group
+    )
+
+
+def _weight_of(values: Iterable[str]) -> float:
+    """Add up the positive numbers. A negative one would let a forged record cancel out real ones."""
+    weight = 0.0
+    for value in values:
+        with suppress(ValueError):
+            if (number := float(value)) > 0:
+                weight += number
+    return weight
+
+
+def alert_of(rule: Rule, kind: Kind, name: object, **fields: Any) -> Alert:
+    """Return an alert of a rule. ``name`` tells it from the others of its kind."""
+    described = {key: getattr(rule, key) for key in ("description", "query", "stream", "by", "show", "notify")}
+    return Alert(f"{rule.name}/{kind}/{name}", rule.name, kind, rule.severity, **described, **fields)
+
+
+class Evaluation:
+    """Evaluates one rule for consecutive ranges. All methods raise ReplicadError.
+
+    Args:
+        rule: One that is not for review.
+        log: Provides the records.
+        is_trial: Disregard the alerts that have been recorded.
+
+    Attributes:
+        alerts: Those that have been found, and are not recorded yet.
+        undecided: The records that may match, but are too large to evaluate.
+    """
+
+    def __init__(self, rule: Rule, log: AlertLog, *, is_trial: bool = False) -> None:
+        self.rule = rule
+        self.alerts: list[Alert] = []
+        self.undecided: list[Match] = []
+        self._log = log
+        self._client = log.client
+        self._has_recalled = is_trial
+        self._recorded_keys = set[str]()
+        self._summarized: list[range] = []  # the offsets that recorded MORE alerts stand for
+        self._raised = defaultdict[tuple[str, object], list[tuple[int, int]]](list)  # offset and arrival time
+
+    async def step(self, offsets: range) -> int:
+        """Evaluate a prefix of the offsets, and return where it ends."""
+        rule = self.rule
+        offsets = offsets[:STEP_OFFSETS]
+        records = self._client.list(
+            offsets.start, before_offset=offsets.stop, limit=STEP_MATCHES, include_undecided=True, **filters_of(rule)
+        )
+        matches: list[Match] = []
+        undecided: list[Match] = []
+        async for record in records:
+            (undecided if record.undecided else matches).append(self._match_of(record))
+        if len(matches) + len(undecided) == STEP_MATCHES:
+            offsets = range(offsets.start, max(match.offset for match in matches + undecided) + 1)
+        if matches:
+            await self._recall(since_ms=matches[0].arrival_ms)
+            if rule.above is not None:
+                await self._apply_threshold(matches, offsets, above=rule.above)
+            elif rule.new_s:
+                await self._find_new(matches, offsets)
+            else:
+                for match in self._unless_old(matches):
+                    for index in range(len(match.groups)):
+                        self._raise(Kind.MATCH, match, index)
+        self.undecided += undecided
+        return offsets.stop
+
+    async def report_undecided(self, matches: Iterable[Match]) -> None:
+        """Raise alerts for the records that other rules could not evaluate."""
+        for match in sorted(matches, key=lambda match: match.offset):
+            await self._recall(since_ms=match.arrival_ms)
+            self._raise(Kind.UNDECIDED, match)
+
+    async def check_silence(self, *, now_ms: int, in_force_ms: int) -> None:
+        """Raise an alert for each group whose last match is too old, or one if there is no match at all."""
+        rule = self.rule
+        silent_ms = round(1000 * rule.silent_s)
+        filters = filters_of(rule)
+        if rule.by:
+            since = moment(now_ms - silent_ms - SILENCE_LOOK_BACK_MS)
+            counts = await self._client.count(by=rule.by, seen=True, since=since, **filters)
+            last_ms = {_shortened(row.values): row.last_seen_ms or 0 for row in counts.rows if any(row.values)}
+        else:
+            last_ms = {}
+        if not last_ms:
+            newest = [self._match_of(r) async for r in self._client.list(newest_first=True, limit=1, **filters)]
+            last_ms = {group: match.arrival_ms for match in newest for group in match.groups}
+        if not last_ms and now_ms - in_force_ms > silent_ms:
+            await self._recall(since_ms=in_force_ms)
+            self._add(alert_of(rule, Kind.SILENT, f"since-{in_force_ms}", total=0, since_ms=in_force_ms))
+        silent = {group: time_ms for group, time_ms in last_ms.items() if now_ms - time_ms > silent_ms}
+        # A query for a group would contain its values, so its last record is found by its time.
+        for time_ms in sorted(set(silent.values())):
+            await self._recall(since_ms=time_ms)
+            period: dict[str, Any] = {"since": moment(time_ms), "until": moment(time_ms + 1)}
+            async for record in self._client.list(newest_first=True, **period, **filters):
+                match = self._match_of(record)
+                for index, group in enumerate(match.groups):
+                    if silent.get(group) == time_ms:
+                        del silent[group]
+                        self._raise(Kind.SILENT, match, index)
+
+    def _match_of(self, record: Record) -> Match:
+        rule = self.rule
+        event = Event(record, self._log.time_fields)
+        groups = [_shortened(group) for group in groups_of(event, rule.by)]
+        weight = _weight_of(event.values(rule.sum)) if rule.sum else 1
+        return Match(record.offset, record.author, record.time_ms, event.time_ms(EVENT_TIME), groups, weight)
+
+    # --- which findings become alerts ---------------------------------------------------------------------------------
+
+    def _quiet_ms(self, kind: str) -> float:
+        quiet_ms = 1000 * self.rule.quiet_s
+        return max(quiet_ms, AUTHOR_QUIET_MS) if kind in (*_BY_AUTHOR, Kind.FLOOD) else quiet_ms
+
+    async def _recall(self, *, since_ms: int) -> None:
+        """Load the recorded alerts that can affect the records from this arrival time on. Only the first call does."""
+        if self._has_recalled:
+            return
+        since = moment(since_ms - self._quiet_ms(Kind.OLD))
+        entries = self._log.entries(Type.ALERT, one_of("rule", [self.rule.name]), since=since)
+        for alert in [entry.alert async for entry in entries]:
+            self._recorded_keys.add(alert.key)
+            if alert.record is None:
+                continue
+            if alert.last_record is not None:
+                self._summarized.append(range(alert.record, alert.last_record + 1))
+            elif since_ms - alert.until_ms < self._quiet_ms(alert.kind) > 0:
+                for subject in await self._subjects_of(alert):
+                    self._raised[alert.kind, subject].append((alert.record, alert.until_ms))
+        self._has_recalled = True
+
+    async def _subjects_of(self, alert: Alert) -> Sequence[object]:
+        """Return what a recorded alert keeps quiet, unless that is no longer known."""
+        if alert.kind in _BY_AUTHOR:
+            return [alert.author]
+        if alert.kind == Kind.FLOOD or not self.rule.by:
+            return [()]
+        event = await self._log.event_at(alert.record)
+        return [_shortened(group) for group in groups_of(event, self.rule.by)][alert.group :][:1] if event else []
+
+    def _subject_of(self, kind: Kind, match: Match, index: int) -> object:
+        if kind in _BY_AUTHOR:
+            return match.author
+        return () if kind == Kind.FLOOD else match.groups[index]
+
+    def _is_quiet(self, kind: Kind, match: Match, index: int = 0) -> bool:
+        quiet_ms = self._quiet_ms(kind)
+        raised = reversed(self._raised.get((kind, self._subject_of(kind, match, index)), ()))
+        return any(offset <= match.offset and match.arrival_ms - time_ms < quiet_ms for offset, time_ms in raised)
+
+    def _raise(self, kind: Kind, match: Match, index: int = 0, *, total: int = 1, since_ms: int | None = None) -> None:
+        if self._is_quiet(kind, match, index):
+            return
+        if self._quiet_ms(kind):
+            self._raised[kind, self._subject_of(kind, match, index)].append((match.offset, match.arrival_ms))
+        if not any(match.offset in offsets for offsets in self._summarized):
+            name = f"{match.offset}.{index}" if index else match.offset
+            times = {"since_ms": since_ms or match.arrival_ms, "until_ms": match.arrival_ms}
+            origin = {"record": match.offset, "group": index, "author": match.author}
+            self._add(alert_of(self.rule, kind, name, total=total, **origin, **times))
+
+    def _add(self, alert: Alert) -> None:
+        if alert.key not in self._recorded_keys:
+            self.alerts.append(alert)
+
+    def _unless_old(self, matches: Iterable[Match]) -> Iterator[Match]:
+        for match in matches:
+            if match.arrival_ms - match.event_ms > MISDATED_MS:
+                self._raise(Kind.OLD, match)
+            else:
+                yield match
+
+    # --- new values and thresholds ------------------------------------------------------------------------------------
+
+    async def _find_new(self, matches: Sequence[Match], offsets: range) -> None:
+        rule = self.rule
+        new_ms = 1000 * rule.new_s
+        since = moment(matches[0].arrival_ms - MISDATED_MS - new_ms)
+        count = partial(self._client.count, by=rule.by, seen=True, since=since, clock="event")
+        before = await count(before_offset=offsets.start, **filters_of(rule, "")) if offsets.start else None
+        imported = await count(from_offset=offsets.start, before_offset=offsets.stop, **filters_of(rule, IS_HISTORY))
+        last_ms = defaultdict[Group, float](lambda: -math.inf)
+        for row in (*(before.rows if before else ()), *imported.rows):
+            group = _shortened(row.values)
+            last_ms[group] = max(last_ms[group], row.last_seen_ms or 0)
+        for match in matches:
+            for index, group in enumerate(match.groups):
+                if any(group) and last_ms[group] < min(match.event_ms, match.arrival_ms) - new_ms:
+                    is_old = match.arrival_ms - match.event_ms > MISDATED_MS
+                    self._raise(Kind.OLD if is_old else Kind.NEW, match, index)
+                last_ms[group] = max(last_ms[group], match.event_ms)
+
+    async def _apply_threshold(self, matches: Sequence[Match], offsets: range, *, above: int) -> None:
+        new_windows = partial(Windows, within_ms=round(1000 * self.rule.within_s), above=above)
+        by_event = defaultdict[Group, Windows](new_windows)
+        by_arrival = defaultdict[Group, Windows](new_windows)
+        earlier = await self._earlier_matches(matches, offsets.start)
+        if len(earlier) == MAX_EARLIER_MATCHES:
+            self._raise(Kind.FLOOD, matches[0], total=len(earlier), since_ms=earlier[0].arrival_ms)
+        for match in (*earlier, *matches):
+            for index, group in enumerate(match.groups if match.weight else ()):
+                by_arrival[group].add(time_ms=match.arrival_ms, weight=match.weight, arrival_ms=match.arrival_ms)
+                if not match.is_misdated:
+                    by_event[group].add(time_ms=match.event_ms, weight=match.weight, arrival_ms=match.arrival_ms)
+                if match.offset < offsets.start or self._is_quiet(Kind.THRESHOLD, match, index):
+                    continue
+                if not match.is_misdated and (breach := by_event[group].breach_at(match.event_ms)):
+                    self._raise(Kind.THRESHOLD, match, index, total=breach.records, since_ms=breach.since_ms)
+                elif not self._is_quiet(Kind.BACKLOG, match) and (
+                    breach := by_arrival[group].breach_at(match.arrival_ms)
+                ):
+                    self._raise(Kind.BACKLOG, match, index, total=breach.records, since_ms=breach.since_ms)
+
+    async def _earlier_matches(self, matches: Sequence[Match], before_offset: int) -> list[Match]:
+        """Return the newest matches below an offset that can share a window with one of these, oldest first."""
+        if not before_offset:
+            return []
+        within_ms = round(1000 * self.rule.within_s)
+        since_ms = max(0, matches[0].arrival_ms - within_ms)
+        ranges = _ranges_around([match.event_ms for match in matches if not match.is_misdated], within_ms)
+        periods = [f"@event_time:[{time_text(first)} TO {time_text(last)}]" for first, last in ranges]
+        condition = f"NOT {IS_HISTORY} ({' OR '.join([f'@time:>={time_text(since_ms)}', *periods])})"
+        records = self._client.list(
+            before_offset=before_offset,
+            newest_first=True,
+            limit=MAX_EARLIER_MATCHES,
+            since=moment(since_ms - 2 * MISDATED_MS),  # so that the search does not slow down as the log grows
+            **filters_of(self.rule, condition),
+        )
+        return [self._match_of(record) async for record in records][::-1]
+
+
+def _ranges_around(times_ms: Iterable[int], width_ms: int) -> list[tuple[int, int]]:
+    """Return at most MAX_TIME_RANGES ranges that include everything within this distance of any of the times."""
+    ranges: list[tuple[int, int]] = []
+    for time_ms in sorted(times_ms):
+        first_ms = max(0, time_ms - width_ms)
+        if ranges and (first_ms <= ranges[-1][1] or len(ranges) == MAX_TIME_RANGES):
+            first_ms, _ = ranges.pop()
+        ranges.append((first_ms, time_ms + width_ms))
+    return ranges

@@ -1,0 +1,115 @@
+"""Send alerts through Apprise (https://github.com/caronc/apprise), at least once.
+
+Each destination receives its alerts in order, so a delivery record only has to name the last one.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from importlib.util import find_spec
+from itertools import groupby
+from typing import Any
+from urllib.parse import quote
+
+from replicad.errors import ServiceError
+from replicad.process.libraries import install_remedy, missing_text
+from replicad.rules.alert_log import SEVERITIES, AlertLog, Entry, Type, one_of
+from replicad.rules.description import link_to, sentence_of, values_of
+
+GATEWAY_VARIABLE = "REPLICAD_HTTP"
+MAX_PENDING = 5000  # per destination and pass
+MAX_MESSAGES = 20  # likewise; after an outage, one digest replaces more than these
+MAX_LINES = 11  # in a message
+TIMEOUT_S = 20
+
+_TYPES = {"critical": "failure", "warning": "warning", "info": "info"}
+_UNSAFE = re.compile(r"""[^\w .,:;/=+()'"$%!?@-]""")
+_LINK = re.compile(r"\.(?=[^\W\d])|:(?=//)")
+
+
+def inert(text: str) -> str:
+    """Rewrite text so that no service turns it into a mention, a link, markup or another line."""
+    text = _UNSAFE.sub(lambda match: quote(match[0], safe="", errors="replace").replace("~", "%7E"), text)
+    return _LINK.sub(r"(\g<0>)", text).replace("@", "(at)")
+
+
+def fault_of(variable: str, environment: Mapping[str, str], *, checks_url: bool) -> str:
+    """Return why nothing can be sent to a destination, or "". Checking the URL takes about a second."""
+    if not environment.get(variable, "").strip():
+        return "the environment variable is not set; set it to an Apprise URL"
+    if find_spec("apprise") is None:
+        return f"{missing_text(['apprise'], 'rules')}; run {install_remedy('rules')}"
+    if checks_url and _service(environment[variable]) is None:
+        return "Apprise does not accept the URL; see https://github.com/caronc/apprise for the syntax"
+    return ""
+
+
+def _service(url: str) -> Any:
+    import apprise  # noqa: PLC0415 - slow to import, and most passes send nothing
+
+    service = apprise.Apprise()
+    return service if service.add(url.strip()) else None
+
+
+def _send(url: str, *, title: str, body: str, severity: str) -> str:
+    """Return why a message was not accepted, or "" if it was."""
+    service = _service(url)
+    result = service.notify(body, title, notify_type=_TYPES[severity], body_format="text", timeout=TIMEOUT_S)
+    if result:
+        return ""
+    return next((" ".join(entry.message.split()) for entry in result.logs()), "the service has not accepted it")
+
+
+async def deliver(log: AlertLog, destinations: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
+    """Send the pending alerts, and return the reason for each destination that has failed."""
+
+    async def attempt(variable: str) -> str:
+        try:
+            return await _deliver_to(variable, log, environment)
+        except ServiceError as exc:
+            return exc.message
+
+    reasons = await asyncio.gather(*map(attempt, destinations))
+    return {variable: reason for variable, reason in zip(destinations, reasons, strict=True) if reason}
+
+
+async def _deliver_to(variable: str, log: AlertLog, environment: Mapping[str, str]) -> str:
+    last = await log.newest(Type.DELIVERY, one_of("to", [variable]))
+    newest = log.entries(Type.ALERT, one_of("notify", [variable]), newest_first=True, limit=1)
+    through = last.body["through"] if last else -1
+    if not [entry async for entry in newest if entry.offset > through]:
+        return fault_of(variable, environment, checks_url=False)
+    if fault := await asyncio.to_thread(fault_of, variable, environment, checks_url=True):
+        return fault
+    start = through + 1 if last and through >= (await log.client.status()).begin else None  # else it has been deleted
+    entries = log.entries(Type.ALERT, one_of("notify", [variable]), from_offset=start, limit=MAX_PENDING)
+    pending = [entry async for entry in entries if entry.offset > through]
+    messages = [list(run) for _, run in groupby(pending, lambda entry: entry.alert.rule)]
+    for alerts in messages if len(messages) <= MAX_MESSAGES else [pending]:
+        message = await _message(alerts, log, gateway=environment.get(GATEWAY_VARIABLE, ""))
+        if reason := await asyncio.to_thread(_send, environment[variable], **message):
+            return reason
+        through = alerts[-1].offset
+        await log.put(Type.DELIVERY, f"{variable}/{through}", {"to": variable, "through": through})
+    return ""
+
+
+async def _message(entries: Sequence[Entry], log: AlertLog, *, gateway: str) -> dict[str, str]:
+    ranked = sorted(entries, key=lambda entry: SEVERITIES.index(entry.alert.severity))
+    first = ranked[0].alert
+    rules = Counter(entry.alert.rule for entry in ranked)
+    title = f"replicad {first.severity}: {first.rule}"
+    lines = [first.description] if first.description and len(rules) == 1 else []
+    if len(rules) > 1:
+        title += " and other rules"
+        lines.append(", ".join(f"{rule} ({count:,})" for rule, count in rules.items()))
+    for entry in ranked[:MAX_LINES]:
+        alert = entry.alert
+        sentence = sentence_of(alert, await values_of(alert, log), inert)
+        lines += [f"Alert {entry.offset}, {alert.rule}: {sentence}", link_to(alert, gateway)]
+    if len(ranked) > MAX_LINES:
+        lines.append(f"For the other {len(ranked) - MAX_LINES:,}, run: replicad-cli alerts")
+    return {"title": title, "body": "\n".join(filter(None, lines)), "severity": first.severity}

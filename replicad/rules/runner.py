@@ -1,0 +1,251 @@
+"""Make one pass over the new records, or try rules on past ones."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import time
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from contextlib import suppress
+from dataclasses import dataclass, field
+from datetime import datetime
+from hashlib import sha256
+
+from replicad.client import AsyncClient, Consumer, Status
+from replicad.config.role import Role
+from replicad.errors import (
+    BadRequest,
+    CommandRejected,
+    ExitCode,
+    Forbidden,
+    IdConflict,
+    NotFound,
+    OffsetExpired,
+    ServiceError,
+    Unavailable,
+)
+from replicad.rules.alert_log import CONSUMER, Alert, AlertLog, Entry, Kind, Type
+from replicad.rules.evaluation import Evaluation, Match, alert_of, moment
+from replicad.rules.file import UNDECIDED, Rule, RulesFile
+from replicad.rules.notify import deliver
+from replicad.rules.position import note_of, start_of
+from replicad.rules.review import summarize_days
+from replicad.text.units import period_text
+
+MAX_ALERTS = 10  # per rule and pass, besides the one for all the rest
+MAX_FOUND = 50_000  # a rule that has found this many alerts continues in the next pass
+PASS_S = 30.0  # after this time, a rule continues in the next pass
+CONCURRENT_RULES = 4
+DETAIL_CHARS = 500
+
+
+@dataclass
+class PassResult:
+    """What a pass has done.
+
+    Attributes:
+        is_first: It has added the consumer, so there was nothing to evaluate yet.
+        alerts: Those that it has recorded.
+        failures: Why each of these rules has not evaluated all new records.
+        undelivered: Why each of these destinations has not received all alerts.
+    """
+
+    is_first: bool = False
+    alerts: list[Alert] = field(default_factory=list)
+    failures: dict[str, str] = field(default_factory=dict)
+    undelivered: dict[str, str] = field(default_factory=dict)
+
+
+async def run_pass(client: AsyncClient, file: RulesFile, environment: Mapping[str, str]) -> PassResult:
+    """Evaluate the new records, and send the alerts. Raises CommandRejected or ReplicadError."""
+    result = PassResult()
+    status = await client.status()  # first, so that the pass covers everything up to its time
+    consumer = await _own_consumer(client, result)
+    log = await AlertLog.open(client)
+    try:
+        await _Pass(log, file, consumer, status, result).run()
+    except ServiceError:
+        await deliver(log, file.destinations, environment)
+        raise
+    result.undelivered = await deliver(log, file.destinations, environment)
+    return result
+
+
+async def _own_consumer(client: AsyncClient, result: PassResult) -> Consumer:
+    principal = await client.principal()
+    if principal.streams or not {Role.READER, Role.WRITER}.issubset(principal.roles):
+        raise CommandRejected(
+            f"{principal.name} cannot run rules",
+            remedy="set AUTH_TOKEN to a token that has the reader and writer roles, and is not stream-limited",
+            exit_code=ExitCode.DENIED,
+        )
+    try:
+        consumer = await client.consumer(CONSUMER)
+    except NotFound as exc:
+        if Role.ADMIN not in principal.roles:
+            remedy = f"as an admin, run `replicad-cli consumers add {CONSUMER} --from end --owner {principal.name}`"
+            raise CommandRejected("the runner has no position", remedy=remedy, exit_code=ExitCode.NOT_FOUND) from exc
+        with suppress(IdConflict):  # another runner was faster
+            await client.add_consumer(CONSUMER, "end", owner=principal.name)
+        consumer = await client.consumer(CONSUMER)
+        result.is_first = True
+    if consumer.owner != principal.name:
+        raise CommandRejected(
+            f"alerts count only if they come from the owner of the consumer {CONSUMER}, which is not {principal.name}",
+            remedy=f"use its token, or run `replicad-cli consumers reset {CONSUMER} --owner {principal.name}`",
+            exit_code=ExitCode.DENIED,
+        )
+    return consumer
+
+
+def check_retention(rule: Rule, status: Status) -> None:
+    """Raise BadRequest if retention deletes records that a rule needs."""
+    if 0 < status.keep_ms < 1000 * rule.look_back_s:
+        raise BadRequest(
+            f"it looks back {period_text(rule.look_back_s)}, but retention keeps records for only"
+            f" {period_text(status.keep_ms / 1000)}; shorten its period"
+        )
+
+
+class _Pass:
+    def __init__(self, log: AlertLog, file: RulesFile, consumer: Consumer, status: Status, result: PassResult) -> None:
+        self._log = log
+        self._file = file
+        self._consumer = consumer
+        self._status = status
+        self._result = result
+        self._end = consumer.commit_size
+        self._deadline = time.monotonic() + PASS_S
+        self._slots = asyncio.Semaphore(CONCURRENT_RULES)
+        self._lagging: dict[str, int] = {}
+        self._undecided: dict[int, Match] = {}
+
+    async def run(self) -> None:
+        in_force = await self._record_rules()
+        for name, reason in self._file.invalid.items():
+            await self._fail(Rule(name, notify=self._file.notify), reason, start_of(name, self._consumer))
+        outcomes = await asyncio.gather(
+            *(self._run_rule(rule, in_force) for rule in self._file.rules), return_exceptions=True
+        )
+        for outcome in outcomes:
+            if outcome:
+                raise outcome
+        undecided = Evaluation(Rule(UNDECIDED, notify=tuple(self._file.destinations)), self._log)
+        await undecided.report_undecided(self._undecided.values())
+        await self._record(undecided)
+        with suppress(IdConflict):  # another runner has committed its own progress
+            await self._commit()
+            await summarize_days(self._log, self._file, now_ms=self._status.time_ms, lagging=sorted(self._lagging))
+
+    async def _record_rules(self) -> Entry:
+        """Return the record of the rules in force, which is added if they have changed."""
+        body = {"rules": self._file.definitions, "invalid": sorted(self._file.invalid), "notify": [*self._file.notify]}
+        entry = await self._log.newest(Type.RULES)
+        if entry and all(entry.body.get(name) == value for name, value in body.items()):
+            return entry
+        digest = sha256(json.dumps(body, sort_keys=True).encode()).hexdigest()[:16]
+        await self._log.put(Type.RULES, f"{entry.offset if entry else self._consumer.position}-{digest}", body)
+        entry = await self._log.newest(Type.RULES)
+        if entry is None:
+            raise Unavailable("the record of the rules cannot be read back; try again")
+        return entry
+
+    async def _run_rule(self, rule: Rule, in_force: Entry) -> None:
+        evaluation = Evaluation(rule, self._log)
+        start = stop = start_of(rule.name, self._consumer)
+        error = None
+        async with self._slots:
+            try:
+                check_retention(rule, self._status)
+                if rule.silent_s:
+                    await evaluation.check_silence(now_ms=self._status.time_ms, in_force_ms=in_force.time_ms)
+                if rule.silent_s or rule.review:
+                    stop = self._end
+                while stop < self._end and (stop == start or self._may_continue(evaluation)):
+                    stop = await self._step(evaluation, stop)
+            except ServiceError as exc:
+                error = exc
+            await self._record(evaluation)
+        self._undecided |= {match.offset: match for match in evaluation.undecided}
+        if error or stop < self._end:
+            # An outage or a burst is usually over by the next pass.
+            is_lasting = isinstance(error, BadRequest | Forbidden) or start < self._consumer.position
+            reason = error.message if error else f"it is {self._end - stop:,} records behind"
+            await self._fail(rule, reason, stop, raises_alert=is_lasting)
+
+    def _may_continue(self, evaluation: Evaluation) -> bool:
+        return time.monotonic() < self._deadline and len(evaluation.alerts) + len(evaluation.undecided) < MAX_FOUND
+
+    async def _step(self, evaluation: Evaluation, start: int) -> int:
+        try:
+            return await evaluation.step(range(start, self._end))
+        except OffsetExpired as exc:
+            if exc.offset is None or exc.offset <= start:
+                raise
+            detail = f"retention has deleted the offsets {start} to {exc.offset - 1} before they were evaluated"
+            await self._put(alert_of(evaluation.rule, Kind.FAILURE, f"deleted-{start}", total=0, detail=detail))
+            return exc.offset
+
+    async def _fail(self, rule: Rule, reason: str, continue_at: int, *, raises_alert: bool = True) -> None:
+        self._lagging[rule.name] = continue_at
+        self._result.failures[rule.name] = reason
+        if raises_alert:
+            today = moment(self._status.time_ms).date()
+            await self._put(alert_of(rule, Kind.FAILURE, today, total=0, detail=reason[:DETAIL_CHARS]))
+
+    async def _record(self, evaluation: Evaluation) -> None:
+        alerts, rest = _within_limit(evaluation.alerts)
+        for alert in alerts:
+            await self._put(alert)
+        if rest:
+            first = min(rest, key=lambda alert: alert.record or 0)
+            last = max(rest, key=lambda alert: alert.record or 0)
+            offsets = {"record": first.record, "last_record": last.record}
+            times = {"since_ms": first.since_ms, "until_ms": last.until_ms}
+            more = alert_of(evaluation.rule, Kind.MORE, first.record, total=len(rest), **offsets, **times)
+            earlier = await self._put(more)
+            if earlier and earlier.alert.last_record != more.last_record:
+                # Its alert covers other records, so this pass must not commit. The next one takes it into account.
+                raise Unavailable("another runner is evaluating the same records; try again")
+
+    async def _put(self, alert: Alert) -> Entry | None:
+        earlier = await self._log.put(Type.ALERT, alert.key, alert._asdict())
+        if earlier is None:
+            self._result.alerts.append(alert)
+        return earlier
+
+    async def _commit(self) -> None:
+        client = self._log.client
+        note = note_of(self._lagging)
+        consumer = await client.commit_consumer(CONSUMER, self._end, version=self._consumer.version, note=note)
+        if consumer.note != note:  # a commit is ignored unless a record is pending
+            await self._log.put(Type.PROGRESS, str(self._end), {})
+            await client.commit_consumer(CONSUMER, self._end, version=consumer.version, note=note)
+
+
+def _within_limit(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
+    """Split off the alerts beyond the limit. The authors take turns, so that one cannot crowd out the others."""
+    counts = Counter[str]()
+    turns = {}
+    for alert in alerts:
+        counts[alert.author] += 1
+        turns[alert.key] = counts[alert.author]
+    ranked = sorted(alerts, key=lambda alert: turns[alert.key])
+    return sorted(ranked[:MAX_ALERTS], key=lambda alert: alert.record or 0), ranked[MAX_ALERTS:]
+
+
+async def try_rule(log: AlertLog, rule: Rule, status: Status, *, since: datetime) -> list[Alert]:
+    """Return the alerts that the records since an arrival time would raise, without a limit. Raises ReplicadError."""
+    check_retention(rule, status)
+    evaluation = Evaluation(rule, log, is_trial=True)
+    if rule.silent_s:
+        await evaluation.check_silence(now_ms=status.time_ms, in_force_ms=0)
+    elif not rule.review:
+        first = log.client.list(since=since, limit=1, stream=rule.stream or False, include_system=True)
+        for offset in [record.offset async for record in first]:
+            start = offset
+            while start < status.commit_size:
+                start = await evaluation.step(range(start, status.commit_size))
+        await evaluation.report_undecided(evaluation.undecided)
+    return evaluation.alerts
