@@ -17,6 +17,7 @@ SUBCOMMANDS = {
     "ids": Subcommand("scale.ids", "deduplication rate with 400 million stored IDs"),
     "failover": Subcommand("failover", "how long posts stall during a change of master"),
     "attacks": Subcommand("attacks", "honest posts and alerts while one host attacks the cluster"),
+    "rules": Subcommand("rules", "time and memory for a pass of 100 rules"),
     "tenants": Subcommand("tenants", "signed tokens for 5,000 tenants: cost, memory and fairness"),
     "interfaces": Subcommand("interfaces", "CPU time per record of each way into and out of the log"),
     "receipts": Subcommand("receipts", "time to fetch and verify a receipt"),

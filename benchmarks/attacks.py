@@ -1,8 +1,8 @@
 """``python -m benchmarks attacks``: measure what honest clients experience while one host attacks the cluster.
 
 Run each attack against a new local cluster with three nodes, TLS and default settings. Meanwhile, another host logs
-failed SSH logins, and Prometheus runs the packaged jobs and alerts. Exit with 1 if an honest post fails, the master
-changes or the alert does not fire during the attack. Requires Prometheus, and root for the full-disk attack.
+failed SSH logins, and a runner applies the starter rules. Exit with 1 if an honest post fails, the master changes or
+the alert is not sent during the attack. Requires root for the full-disk attack.
 """
 
 from __future__ import annotations
@@ -11,40 +11,45 @@ import argparse
 import asyncio
 import io
 import statistics
+import subprocess
+import sys
 import tempfile
 import time
 from contextlib import redirect_stdout
+from datetime import UTC, datetime
 from pathlib import Path
 
 from benchmarks.command import DEFAULT_DIR
 from benchmarks.rig import signals_interrupt
+from tests.support.alerting import Receiver, running_receiver
 from tests.support.attacked_cluster import AttackedCluster, Outcome, attacked_cluster
+from tests.support.commandline import CommandLine
 from tests.support.hostile_clients import ATTACKS, STREAM
-from tests.support.prometheus import POLL_INTERVAL_S, SECURITY_RULES, Prometheus, running_prometheus
+from tests.support.programs import ROOT
 from tests.support.results import all_posted_async
-from tests.third_party.recipes.test_security_alerts import FAILED, count_jobs
 
 ONSET_S = 5.0  # the defenses need this long to react
 GUESSER = "192.0.2.66"
-ALERT = f'ALERTS{{alertname="ReplicadSshBruteForce", alertstate="firing", value="{GUESSER}"}}'
-SCRAPE_S = 5
-#: These attacks leave records to search, so their scrapes need the packaged timeout, and the attack must outlast two.
-SLOW_SCRAPE_S = {"costly-records": 35, "full-disk": 35}
+FAILED = "{:%FT%TZ} web-2 sshd[7]: Failed password for mira from {} port 4022 ssh2"
+POLL_INTERVAL_S = 0.2
+ATTACK_S = 25
+#: These attacks leave records to search, so a pass takes as long as it may, and the attack must outlast two.
+LONG_ATTACK_S = {"costly-records": 120, "full-disk": 120}
 DISK_BYTES = {"full-disk": 600 << 20}
 
 
 async def measure(
-    site: AttackedCluster, prometheus: Prometheus, name: str, *, node: str, seconds: float
+    site: AttackedCluster, receiver: Receiver, name: str, *, node: str, seconds: float
 ) -> tuple[Outcome, float | None]:
     """Return the attack's outcome, and the seconds from the failed logins to their alert if it fired."""
     attack = asyncio.create_task(site.attack(name, seconds=seconds, node=node))
     await asyncio.sleep(seconds / 3)
     async with site.client(site.tokens["honest"]) as client:
-        await all_posted_async(client.post_many([FAILED.format(GUESSER)] * 30, stream=STREAM))
+        await all_posted_async(client.post_many([FAILED.format(datetime.now(UTC), GUESSER)] * 30, stream=STREAM))
     logged_at = time.monotonic()
     alert_s = None
     while alert_s is None and not attack.done():
-        if await asyncio.to_thread(prometheus.query, ALERT):
+        if any(f"source.ip={GUESSER}" in message for message in receiver.messages):
             alert_s = time.monotonic() - logged_at
         await asyncio.sleep(POLL_INTERVAL_S)
     return await attack, alert_s
@@ -52,13 +57,23 @@ async def measure(
 
 def run(name: str, directory: Path, *, node: str) -> bool:
     """Run one attack, print its row, and return whether the cluster withstood it."""
-    scrape_s = SLOW_SCRAPE_S.get(name, SCRAPE_S)
-    (directory / "security.yml").write_text(SECURITY_RULES.read_text().replace("for: 1m", "for: 1s"))
-    with redirect_stdout(io.StringIO()), attacked_cluster(directory, DISK_BYTES.get(name, 0)) as site:
-        (directory / "count.token").write_text(site.tokens["counts"])
-        jobs = count_jobs(site.gateway.port, interval_s=scrape_s)
-        with running_prometheus(directory, {}, scrape_configs=jobs, rule_files=["security.yml"]) as prometheus:
-            outcome, alert_s = asyncio.run(measure(site, prometheus, name, node=node, seconds=ONSET_S + 3 * scrape_s))
+    rules = (ROOT / "replicad/rules/starter.yaml").read_text().replace("notify: []", "notify: [HOOK]")
+    (directory / "rules.yaml").write_text(rules)
+    with (
+        redirect_stdout(io.StringIO()),
+        attacked_cluster(directory, DISK_BYTES.get(name, 0)) as site,
+        running_receiver() as receiver,
+    ):
+        cli = CommandLine.of(site.cluster).with_env(HOOK=f"json://{receiver.address}")
+        arguments = ["rules", "run", str(directory / "rules.yaml")]
+        cli.succeeds(*arguments)
+        command = [sys.executable, "-m", "replicad.cli", *arguments, "--every=2s"]
+        with subprocess.Popen(command, env=cli.env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as runner:
+            try:
+                seconds = LONG_ATTACK_S.get(name, ATTACK_S)
+                outcome, alert_s = asyncio.run(measure(site, receiver, name, node=node, seconds=seconds))
+            finally:
+                runner.terminate()
     later_s = [latency_s for at_s, latency_s in outcome.latencies_s.items() if at_s >= ONSET_S]
     latencies = f"{statistics.median(later_s):.2f} | {max(later_s):.2f} | {max(outcome.latencies_s.values()):.2f}"
     alert = "never" if alert_s is None else f"{alert_s:.0f}"

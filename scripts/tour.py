@@ -26,6 +26,11 @@ from scripts.sample_events import EVENTS, FIRST_IP, SECOND_ACCOUNT, sample_lines
 
 BOLD, DIM, PLAIN = ("\033[1m", "\033[2m", "\033[0m") if sys.stdout.isatty() else ("", "", "")
 EVENTS_FILE = "events.jsonl"  # in the cluster's directory
+RULES = """\
+rules:
+  guessing: {query: 'outcome:failure', by: [ip, user], above: 300, within: 1h}
+  payment-alerts-off: {query: 'target:setting/payment-alerts detail:off', show: [user, ip], severity: critical}
+"""
 
 
 class TourError(Exception):
@@ -87,6 +92,7 @@ def tour(cluster: DevCluster) -> None:
     results.mkdir()
 
     _send(shell, cluster.layout.directory / EVENTS_FILE)
+    _alert(shell, results)
     _investigate(shell)
     _prove(shell, _short(results))
     _lose_the_master(shell, cluster)
@@ -113,8 +119,17 @@ def _send(shell: Shell, events: Path) -> None:
     shell.show(f"head -n 1000 {_short(events)} | replicad-cli post --lines --unique")
 
 
+def _alert(shell: Shell, results: Path) -> None:
+    _heading("2. Run two alerting rules. A timer would do this every minute, and notify you.")
+    (results / "rules.yaml").write_text(RULES)
+    if shell.run("replicad-cli consumers add rules --from start --owner token").returncode == ExitCode.OK:
+        shell.show(f"replicad-cli rules run {_short(results)}/rules.yaml --timeout 60s >/dev/null")
+        shell.run("replicad-cli consumers remove rules")  # an idle consumer causes a warning after three hours
+    shell.query("alerts")
+
+
 def _investigate(shell: Shell) -> None:
-    _heading("2. Was there a break-in? Count the failed logins.")
+    _explain("Was there a break-in? Count the failed logins.")
     shell.query("count outcome:failure --by ip --by user --top 3")
     _explain(f"Someone at {FIRST_IP} was guessing passwords. Did they get in?")
     shell.query(f"list 'ip:{FIRST_IP} outcome:success' --fields time,user,action,target,detail")

@@ -22,10 +22,10 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.client import AsyncClient
+from replicad.client.alert_log import STREAM, AlertLog, Entry, Type, alert_log_of
+from replicad.client.alerts import alert_json, sentence_of
 from replicad.rules import review
-from replicad.rules.alert_log import STREAM, AlertLog, Type, one_of
-from replicad.rules.description import sentence_of, values_of
-from replicad.rules.review import Day, Statement
+from replicad.rules.review import Day
 from replicad.text.csv_text import csv_head, csv_line
 from replicad.text.human import count_text, escape_text
 from replicad.text.json_text import time_text
@@ -35,9 +35,9 @@ T = TypeVar("T")
 _timeout_option = timeout_option(DEFAULT_TIMEOUT, "How long to wait for each response.")
 
 
-def _with_log(session: Session, timeout_s: float, work: Callable[[AlertLog], Awaitable[T]]) -> T:
+def _with_log(session: Session, timeout_s: float, work: Callable[[AsyncClient, AlertLog], Awaitable[T]]) -> T:
     async def open_and_work(client: AsyncClient) -> T:
-        return await work(await AlertLog.open(client))
+        return await work(client, await alert_log_of(client))
 
     return run_with_client(session, open_and_work, timeout_s=timeout_s)
 
@@ -56,9 +56,9 @@ def _minute(time_ms: int) -> str:
     return f"{time_text(time_ms)[:16]}Z"
 
 
-def _statement_fields(verb: str, statement: Statement | None) -> dict[str, str | None]:
-    author, time, note = (statement.author, time_text(statement.time_ms), statement.note) if statement else [None] * 3
-    return {f"{verb}_by": author, f"{verb}_at": time, "note": note}
+def _signature_fields(entry: Entry | None) -> dict[str, str | None]:
+    values = (entry.author, time_text(entry.time_ms), entry.note) if entry else (None, None, None)
+    return dict(zip(("signed_by", "signed_at", "note"), values, strict=True))
 
 
 @click.group(
@@ -67,8 +67,9 @@ def _statement_fields(verb: str, statement: Statement | None) -> dict[str, str |
     invoke_without_command=True,
     epilog=epilog(
         """\
-JSON fields: alert, time, values, acknowledged_by, acknowledged_at, note,
-  and those of the alert's record (docs/reference/rules.md).""",
+JSON fields: offset (the alert's number), time_ms, values, text,
+  acknowledged_by, acknowledged_ms, note, and those of the alert's record
+  (docs/reference/rules.md).""",
         """\
 Examples:
   # List the alerts that nobody has acknowledged
@@ -92,19 +93,14 @@ def command(
         return
     output = Output(session)
 
-    async def show(log: AlertLog) -> None:
-        alerts = await review.alerts_with_acknowledgments(log, one_of("rule", [rule]) if rule else "", since=since)
+    async def show(_: AsyncClient, log: AlertLog) -> None:
         rows = []
-        for entry, acknowledgment in alerts.values():
-            if includes_all or not acknowledgment:
-                alert = entry.alert
-                values = await values_of(alert, log)
-                cells = [str(entry.offset), _minute(entry.time_ms), alert.severity, alert.rule]
-                if includes_all:
-                    cells.append(escape_text(acknowledgment.author) if acknowledgment else "-")
-                cells += ["-" if alert.record is None else str(alert.record), sentence_of(alert, values, escape_text)]
-                fields = {"alert": entry.offset, "time": time_text(entry.time_ms), **alert._asdict(), "values": values}
-                rows.append((cells, fields | _statement_fields("acknowledged", acknowledgment)))
+        for alert in await log.listing(limit=None, includes_acknowledged=includes_all, rule=rule, since=since):
+            cells = [str(alert.offset), _minute(alert.time_ms), alert.severity, alert.rule]
+            if includes_all:
+                cells.append(escape_text(alert.acknowledged_by or "-"))
+            cells += ["-" if alert.record is None else str(alert.record), sentence_of(alert, escape_text)]
+            rows.append((cells, alert_json(alert)))
         titles = [
             "ALERT",
             "RAISED",
@@ -143,7 +139,7 @@ def acknowledge(session: Session, *, alerts: tuple[int, ...], note: str, timeout
     """Record under your name that alerts have been dealt with."""
     if note.isdecimal():
         raise click.UsageError("the last argument must be a note; add one that says what was found or done")
-    _with_log(session, timeout_s, lambda log: review.acknowledge(log, alerts, note))
+    run_with_client(session, lambda client: client.acknowledge(*alerts, note=note), timeout_s=timeout_s)
     Output(session).show_completed(f"acknowledged {count_text(len(alerts), 'alert')}", {"acknowledged": alerts})
 
 
@@ -164,9 +160,9 @@ Examples:
 def sign(session: Session, *, signed: date, note: str, timeout_s: float) -> None:
     """Record under your name that a day, in UTC, has been reviewed."""
 
-    async def sign_and_report(log: AlertLog) -> list[Day]:
-        await review.sign(log, signed, note)
-        return await review.report(log, signed, signed + timedelta(days=1))
+    async def sign_and_report(client: AsyncClient, log: AlertLog) -> list[Day]:
+        await review.sign(client, log, signed, note)
+        return await review.report(client, log, signed, signed + timedelta(days=1))
 
     [row] = _with_log(session, timeout_s, sign_and_report)
     text = f"signed {signed}: {count_text(row.alerts, 'alert')}, {row.open} open; evaluated: {row.evaluated}"
@@ -175,7 +171,7 @@ def sign(session: Session, *, signed: date, note: str, timeout_s: float) -> None
 
 def _day_fields(row: Day) -> dict[str, object]:
     counts = {"day": row.day.isoformat(), "evaluated": row.evaluated, "alerts": row.alerts, "open": row.open}
-    return {**counts, **_statement_fields("signed", row.signature), "reviewed": row.reviewed}
+    return {**counts, **_signature_fields(row.signature), "reviewed": row.reviewed}
 
 
 @command.command(
@@ -208,13 +204,13 @@ def report(session: Session, *, first: date, stop: date | None, timeout_s: float
     if session.evidence:
         run_with_client(session, export, timeout_s=timeout_s)
         return
-    rows = _with_log(session, timeout_s, lambda log: review.report(log, first, stop or date.max))
+    rows = _with_log(session, timeout_s, lambda client, log: review.report(client, log, first, stop or date.max))
     reviewed = sorted(set[str]().union(*(row.reviewed for row in rows)))
     if session.csv:
         output.as_utf8()
         output.write(csv_head(["day", "evaluated", "alerts", "open", "signed_by", "signed_at", "note", *reviewed]))
         for row in rows:
-            signature = _statement_fields("signed", row.signature).values()
+            signature = _signature_fields(row.signature).values()
             counts = map(row.reviewed.get, reviewed)
             output.write(csv_line([row.day.isoformat(), row.evaluated, row.alerts, row.open, *signature, *counts]))
         return

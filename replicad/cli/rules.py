@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import math
 import os
+import time
 from datetime import datetime
 from importlib.resources import files
 from pathlib import Path
@@ -11,15 +13,24 @@ from pathlib import Path
 import click
 import yaml
 
-from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
-from replicad.cli.errors import Failure
-from replicad.cli.options import CommandGroup, FilePath, Session, common_options, epilog, timeout_option, timestamp
+from replicad.cli.connect import DEFAULT_TIMEOUT, make_client, run_until_signal, run_with_client
+from replicad.cli.errors import Failure, expected_failure, unexpected_failure
+from replicad.cli.options import (
+    CommandGroup,
+    FilePath,
+    Session,
+    common_options,
+    epilog,
+    period,
+    timeout_option,
+    timestamp,
+)
 from replicad.cli.output import Output
 from replicad.client import AsyncClient
-from replicad.errors import BadRequest, ExitCode, Forbidden
+from replicad.client.alert_log import AlertLog, alert_log_of
+from replicad.client.alerts import sentence_of
+from replicad.errors import BadRequest, ExitCode, Forbidden, ReplicadError
 from replicad.query.hints import HintCode
-from replicad.rules.alert_log import Alert, AlertLog
-from replicad.rules.description import sentence_of, values_of
 from replicad.rules.evaluation import IS_HISTORY, filters_of
 from replicad.rules.file import Rule, load_rules
 from replicad.rules.notify import fault_of
@@ -146,12 +157,12 @@ def test(
         output.note(fault)
 
     async def try_rules(client: AsyncClient) -> list[str]:
-        log = await AlertLog.open(client)
+        log = await alert_log_of(client)
         failures = []
         for rule in file.rules:
             try:
                 if rule.name in names or not names:
-                    await _show_trial(rule, log, output, since=since)
+                    await _show_trial(rule, client, log, output, since=since)
             except (BadRequest, Forbidden) as exc:
                 failures.append(f"rule {rule.name}: {exc.message}")
         return failures
@@ -160,17 +171,15 @@ def test(
         raise Failure("; ".join(failures), exit_code=ExitCode.CONFIG)
 
 
-async def _show_trial(rule: Rule, log: AlertLog, output: Output, *, since: datetime) -> None:
-    client = log.client
+async def _show_trial(rule: Rule, client: AsyncClient, log: AlertLog, output: Output, *, since: datetime) -> None:
     counts = await client.count(since=since, **filters_of(rule))
-    alerts = await try_rule(log, rule, await client.status(), since=since)
+    alerts = await try_rule(client, log, rule, since=since)
     lines = [f"{rule.name}: {count_text(len(alerts), 'alert')} from {count_text(counts.total, 'matching record')}"]
     examples = []
-    for alert in alerts[-SHOWN_ALERTS:]:
-        values = await values_of(alert, log)
+    for alert in [await log.with_values(alert) for alert in alerts[-SHOWN_ALERTS:]]:
         place = "" if alert.record is None else f"{time_text(alert.until_ms)}, offset {alert.record}: "
-        lines.append(f"  {place}{sentence_of(alert, values, escape_text)}")
-        examples.append({"record": alert.record, "kind": alert.kind, "values": values})
+        lines.append(f"  {place}{sentence_of(alert, escape_text)}")
+        examples.append({"record": alert.record, "kind": alert.kind, "values": dict(alert.values)})
     fields = {"rule": rule.name, "matches": counts.total, "alerts": len(alerts), "examples": examples}
     output.show("\n".join(lines), fields)
     output.flush()
@@ -189,7 +198,7 @@ async def _show_trial(rule: Rule, log: AlertLog, output: Output, *, since: datet
 @command.command(
     "run",
     epilog=epilog(
-        "JSON fields: those of each new alert; see `replicad-cli alerts --help`.",
+        "JSON fields: key, rule, kind, severity, record.",
         """\
 Examples:
   # Evaluate the records that are new since the last pass
@@ -198,33 +207,57 @@ Examples:
     ),
 )
 @_file_argument
+@click.option(
+    "--from",
+    "first_place",
+    default="end",
+    metavar="start|end|OFFSET|TIME",
+    show_default=True,
+    help="Where the very first pass starts.",
+)
+@click.option("--every", "every_s", type=period, metavar="PERIOD", help="Keep making passes, even after failures.")
 @_timeout_option
 @common_options
 @click.pass_obj
-def run(session: Session, *, path: Path, timeout_s: float) -> None:
+def run(session: Session, *, path: Path, first_place: str, every_s: float | None, timeout_s: float) -> None:
     """Evaluate the new records once, then record and send the alerts.
 
     Repeat this every minute, as replicad-rules.timer does. It requires the `reader` and `writer` roles, and fails if a
     rule or a destination does, after it has dealt with the others. REPLICAD_HTTP adds links to notifications.
     """
     output = Output(session)
-    file = load_rules(Path(path), tolerates_invalid=True)
-    result = run_with_client(session, lambda client: run_pass(client, file, os.environ), timeout_s=timeout_s)
-    if result.is_first:
-        output.note("this was the first pass; the next one evaluates the records that arrive from now on")
-    for alert in result.alerts:
-        output.show(_logged(alert), alert._asdict())
-    problems = [f"rule {name}: {reason}" for name, reason in result.failures.items()]
-    problems += [f"cannot notify {variable}: {reason}" for variable, reason in result.undelivered.items()]
-    if problems:
-        raise Failure(
-            escape_text("; ".join(problems)),
-            exit_code=ExitCode.CONFIG if file.invalid else ExitCode.TRY_AGAIN,
-            remedy="fix the cause; the next pass catches up",
-            facts={"rules": result.failures, "destinations": result.undelivered},
-        )
 
+    async def make_pass(client: AsyncClient) -> None:
+        file = load_rules(Path(path), tolerates_invalid=True)
+        result = await run_pass(client, file, os.environ, first_place=first_place)
+        if result.is_first and first_place == "end":
+            output.note("this was the first pass; the next one evaluates the records that arrive from now on")
+        for alert in result.alerts:  # without values, because the output may be posted to the log and match again
+            fields = {name: getattr(alert, name) for name in ("key", "rule", "kind", "severity", "record")}
+            output.show(f"raised {alert.severity} alert {alert.key}", fields)
+        output.flush()
+        problems = [f"rule {name}: {reason}" for name, reason in result.failures.items()]
+        problems += [f"cannot notify {variable}: {reason}" for variable, reason in result.undelivered.items()]
+        if problems:
+            raise Failure(
+                escape_text("; ".join(problems)),
+                exit_code=ExitCode.CONFIG if file.invalid else ExitCode.TRY_AGAIN,
+                remedy="fix the cause; the next pass catches up",
+                facts={"rules": result.failures, "destinations": result.undelivered},
+            )
 
-def _logged(alert: Alert) -> str:
-    """Describe an alert without values, because the output may be posted to the log, where it could match again."""
-    return f"raised {alert.severity} alert {alert.key}"
+    async def keep_making_passes(interval_s: float) -> None:
+        load_rules(Path(path), tolerates_invalid=True)
+        async with make_client(session, timeout_s=timeout_s) as client:
+            while True:
+                next_at = time.monotonic() + interval_s
+                try:
+                    await make_pass(client)
+                except (Failure, ReplicadError, OSError) as exc:
+                    output.warn(f"the pass failed: {(expected_failure(exc) or unexpected_failure(exc)).message}")
+                await asyncio.sleep(next_at - time.monotonic())
+
+    if every_s:
+        run_until_signal(keep_making_passes(every_s))
+    else:
+        run_with_client(session, make_pass, timeout_s=timeout_s)

@@ -10,17 +10,16 @@ from replicad.cli.connect import run_with_client
 from replicad.cli.errors import Failure
 from replicad.cli.options import Session
 from replicad.client import AsyncClient
+from replicad.client.alert_log import STREAM, alert_log_of
 from replicad.errors import ExitCode
 from replicad.query.parser import parse_query
-from replicad.rules.alert_log import STREAM, AlertLog, Type
 
 
 def apply_rule(name: str, session: Session, parameters: dict[str, Any]) -> None:
     """Narrow a command's ``query`` and ``stream`` parameters. Raises Failure, click.UsageError or ReplicadError."""
 
     async def definitions(client: AsyncClient) -> dict[str, Any]:
-        entry = await (await AlertLog.open(client)).newest(Type.RULES)
-        return dict(entry.body["rules"]) if entry else {}
+        return dict(await (await alert_log_of(client)).rules())
 
     if parameters["stream"]:
         raise click.UsageError("the rule selects the streams; omit --stream, or add @stream:NAME to the query")

@@ -14,6 +14,7 @@ Example:
 
 import replicad.client.os_fork  # noqa: F401 - must precede any import of gRPC
 from replicad.client.aio import AsyncClient
+from replicad.client.alerts import Alert
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
 from replicad.client.hints import Explanation
@@ -69,6 +70,7 @@ from replicad.wire.evidence import Evidence, verify_evidence
 from replicad.wire.records import Record
 
 __all__ = [
+    "Alert",
     "Applied",
     "AsyncClient",
     "AsyncSubscription",

@@ -19,6 +19,7 @@ from random import Random
 from typing import Self, Unpack
 
 from replicad.client import consumers, control, evidence, os_fork, proofs
+from replicad.client.alerts import Alert
 from replicad.client.availability import Availability
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.cursor import Range
@@ -88,6 +89,7 @@ from replicad.wire.timeline import ORDERS
 
 Results = list[PostResult]  # defined here because the `list` method shadows the builtin inside the class
 Consumers = list[Consumer]
+Alerts = list[Alert]
 
 _cached_lane_key = lru_cache(LaneKey)  # every post needs a key, and most share the same one
 
@@ -1159,6 +1161,48 @@ class AsyncClient:
         [consumer] = await consumers.send_request(self._nodes, request)
         check_declared(request, consumer)
         return consumer
+
+    # --- alerts -----------------------------------------------------------------------------------------------------
+
+    async def alerts(
+        self,
+        *,
+        include_acknowledged: bool = False,
+        rule: str | None = None,
+        since: date | str | None = None,
+        last: int | None = None,
+    ) -> Alerts:
+        """Return the open alerts that rules have raised, oldest first. Requires the ``reader`` role.
+
+        Args:
+            include_acknowledged: Also return the alerts that someone has acknowledged.
+            rule: Only the alerts of this rule.
+            since: Only those raised at or after this time; see :meth:`list`.
+            last: Only the newest N.
+
+        Example:
+            >>> for alert in await client.alerts(rule="ssh-guessing"):
+            ...     print(alert.offset, alert.values["source.ip"])
+        """
+        from replicad.client.alert_log import AlertLog  # noqa: PLC0415 - would slow down startup
+
+        limit = checked_number("last", last)
+        log = await AlertLog.open(self._nodes)
+        return await log.listing(limit=limit, includes_acknowledged=include_acknowledged, rule=rule, since=since)
+
+    async def acknowledge(self, *alerts: int, note: str) -> None:
+        """Record under this client's name that alerts have been dealt with. Requires ``reader`` and ``writer``.
+
+        Args:
+            *alerts: The ``offset`` of each alert.
+            note: What was found or done, in up to 2,000 characters.
+
+        Raises:
+            NotFound: One of the alerts does not exist, so none was acknowledged.
+        """
+        from replicad.client.alert_log import AlertLog  # noqa: PLC0415 - would slow down startup
+
+        await (await AlertLog.open(self._nodes)).acknowledge(alerts, note)
 
     # --- prove ------------------------------------------------------------------------------------------------------
 

@@ -248,6 +248,11 @@ class Client:
     remove_consumer = _blocking(AsyncClient.remove_consumer)
     commit_consumer = _blocking(AsyncClient.commit_consumer)
 
+    # --- alerts -----------------------------------------------------------------------------------------------------
+
+    alerts = _blocking(AsyncClient.alerts)
+    acknowledge = _blocking(AsyncClient.acknowledge)
+
     # --- prove ------------------------------------------------------------------------------------------------------
 
     receipt = _blocking(AsyncClient.receipt)

@@ -37,7 +37,7 @@ from replicad.errors import (
     VerificationError,
     without_stale_remedy,
 )
-from replicad.gateway import hec, requests
+from replicad.gateway import alerts, hec, requests
 from replicad.gateway.body import Body
 from replicad.gateway.claims import CURRENT_PEER
 from replicad.gateway.cluster import ClusterClient
@@ -147,6 +147,9 @@ class Api:
             "/v1/consumers": _Route(_GET, self._serve_consumers),
             _CONSUMER: _Route(_GET, self._serve_consumers),
             **{f"{_CONSUMER}/{action}": _Route(_POST, self._serve_consumers) for action in requests.CONSUMER_ACTIONS},
+            "/v1/alerts": _Route(_GET, self._alerts),
+            "/v1/alerts/acknowledge": _Route(_POST, self._acknowledge),
+            "/v1/rules": _Route(_GET, self._rules),
             "/v1/status": _Route(_GET, self._status),
             "/v1/principal": _Route(_GET, self._principal),
             "/metrics": _Route(_GET, self._serve_metrics),
@@ -482,6 +485,37 @@ class Api:
         documents = [consumer._asdict() for consumer in consumers]
         document = documents[0] if query.name else {"consumers": documents}
         return await send(request, json_response(to_json(document)))
+
+    async def _alerts(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Serve the newest alerts, with the values that the token can read."""
+        token = requests.token_of(request)
+        limit, filters = requests.alert_options(request)
+
+        async def send_alerts(progress: ProgressReporter, memory: Reservation) -> web.StreamResponse:
+            await memory.hold(self._page_bytes, timeout_s=TIMEOUT_S)
+            log = await self._cluster.alert_log(token)
+            listed = await progress.run(log.listing(limit=limit + 1, **filters))
+            return await send(request, json_response(alerts.alerts_document(listed, limit=limit)))
+
+        return await self._run_long_query(request, token, peer, send_alerts)
+
+    async def _acknowledge(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Record that alerts have been dealt with."""
+        token = requests.token_of(request)
+        requests.no_query(request)
+        async with self._limits.admitted(request, token, peer, alerts.MAX_BODY_BYTES):
+            offsets, note = await alerts.acknowledgment_in(request, timeout_s=self._tuning.body_s)
+            log = await self._cluster.alert_log(token)
+            await self._limits.time_slice(token).run(log.acknowledge(offsets, note))
+        return await send(request, json_response(to_json({"acknowledged": offsets})))
+
+    async def _rules(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
+        """Serve the rules that are in force."""
+        token = requests.token_of(request)
+        requests.no_query(request)
+        async with self._limits.admitted(request, token, peer, self._page_bytes):
+            rules = await (await self._cluster.alert_log(token)).rules()
+            return await send(request, json_response(alerts.rules_document(rules)))
 
     async def _status(self, request: web.BaseRequest, peer: str) -> web.StreamResponse:
         """Send the status of all nodes."""

@@ -13,6 +13,7 @@ from grpc_health.v1.health_pb2 import HealthCheckRequest, HealthCheckResponse
 from replicad.address import is_local
 from replicad.admin.status import StatusResult, survey
 from replicad.client import availability, consumers, evidence, proofs
+from replicad.client.alert_log import AlertLog
 from replicad.client.connection import Connection, Connections, first_ready
 from replicad.client.cursor import Cursor
 from replicad.client.nodes import Nodes
@@ -238,6 +239,10 @@ class ClusterClient:
     async def consumers(self, token: str, request: Request) -> list[Consumer]:
         """Execute a consumer request and return the resulting consumer states. Raises ServiceError."""
         return await consumers.send_request(self._nodes, request, token=token)
+
+    async def alert_log(self, token: str) -> AlertLog:
+        """Return the alert stream as this token sees it. Raises ServiceError."""
+        return await AlertLog.open(self._nodes, token=token)
 
     def tail(self, token: str, cursor: Search) -> RecordBatches:
         """Follow the log, yielding batches of records in order and without duplicates. Raises ServiceError.

@@ -662,6 +662,74 @@ paths:
         "200": {$ref: "#/components/responses/Consumer"}
         default: {$ref: "#/components/responses/Problem"}
 
+  /v1/alerts:
+    get:
+      operationId: listAlerts
+      summary: List the open alerts, newest first
+      description: Requires the `reader` role, and access to the stream `replicad-alerts`.
+      parameters:
+        - {name: include_acknowledged, in: query, schema: {type: boolean}}
+        - {name: rule, in: query, description: Only the alerts of this rule., schema: {type: string}}
+        - $ref: "#/components/parameters/since"
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 1000, default: 100}}
+      responses:
+        "200":
+          description: The newest alerts.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [alerts, has_more]
+                properties:
+                  alerts: {type: array, items: {$ref: "#/components/schemas/Alert"}}
+                  has_more: {type: boolean, description: True if older ones exceed the limit.}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/alerts/acknowledge:
+    post:
+      operationId: acknowledgeAlerts
+      summary: Record that alerts have been dealt with
+      description: Requires the `reader` and `writer` roles. If one of the alerts does not exist, none is acknowledged.
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [alerts, note]
+              additionalProperties: false
+              properties:
+                alerts: {type: array, minItems: 1, maxItems: 1000, items: {$ref: "#/components/schemas/Offset"}}
+                note: {type: string, minLength: 1, maxLength: 2000}
+      responses:
+        "200":
+          description: A majority of nodes has stored the acknowledgments.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [acknowledged]
+                properties:
+                  acknowledged: {type: array, items: {type: integer}}
+        default: {$ref: "#/components/responses/Problem"}
+
+  /v1/rules:
+    get:
+      operationId: listRules
+      summary: List the rules that are in force
+      description: Requires the `reader` role, and access to the stream `replicad-alerts`.
+      responses:
+        "200":
+          description: Each rule has its name, and the keys that it has in the rules file.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [rules]
+                properties:
+                  rules: {type: array, items: {type: object, required: [name], properties: {name: {type: string}}}}
+        default: {$ref: "#/components/responses/Problem"}
+
   /v1/stream:
     get:
       operationId: stream
@@ -1031,6 +1099,23 @@ components:
     Stream: {type: string, pattern: "^[a-z0-9._-]{1,64}$"}
     Role: {type: string, enum: [master, worker]}
     Place: {type: string, description: "`start`, `end`, an offset, or a time in any `since` format.", example: start}
+    Alert:
+      type: object
+      description: It also has the other members of its record; see the rules reference.
+      required: [offset, time_ms, rule, kind, severity, record, values, text, search, acknowledged_by, acknowledged_ms, note]
+      properties:
+        offset: {type: integer, description: The alert's number.}
+        time_ms: {type: integer, description: When it was recorded.}
+        rule: {type: string}
+        kind: {type: string}
+        severity: {type: string, enum: [critical, warning, info]}
+        record: {type: integer, nullable: true, description: The offset of the record that has raised it.}
+        values: {type: object, additionalProperties: {type: string}, description: "That record's `by` and `show` fields, if the token can read it."}
+        text: {type: string, description: "A description in one line, which includes the values."}
+        search: {type: array, items: {type: array, items: {type: string}}, description: The web UI's parameters for its records.}
+        acknowledged_by: {type: string, nullable: true}
+        acknowledged_ms: {type: integer, nullable: true}
+        note: {type: string, nullable: true}
     Consumer:
       type: object
       required: [name, position, lag, lag_ms, warn_after_ms, owner, note, version, action, origin, commit_size]

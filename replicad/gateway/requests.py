@@ -14,7 +14,7 @@ import re
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from datetime import UTC, datetime
-from typing import NamedTuple
+from typing import Any, NamedTuple
 from urllib.parse import unquote, urlencode
 
 from aiohttp import web
@@ -52,6 +52,8 @@ from replicad.wire.timeline import ORDERS
 
 MAX_TIMEOUT_MS = 60_000  # a waiting post holds a connection and its body
 MAX_COLUMNS = 64  # each CSV column adds work for every record
+DEFAULT_ALERTS = 100
+MAX_ALERTS = 1000  # each one may take a read for its values
 MAX_SERIES = 1000  # limit on top= for Prometheus, which stores a time series for each group
 #: The query parameters accepted by each consumer action.
 CONSUMER_ACTIONS = {
@@ -520,6 +522,14 @@ def consumer_request(request: web.BaseRequest, name: str | None, action: str) ->
     return pb.CommitConsumerRequest(
         name=name, position=position, version=options.get("version"), note=options.get("note")
     )
+
+
+def alert_options(request: web.BaseRequest) -> tuple[int, dict[str, Any]]:
+    """Return the maximum number of alerts to list, and the filters for them."""
+    options, _ = checked_options(request.query.items(), ("include_acknowledged", "rule", "since", "limit"))
+    filters = {"rule": options.get("rule"), "since": _time(options, "since")}
+    limit = _number(options, "limit", least=1, most=MAX_ALERTS) or DEFAULT_ALERTS
+    return limit, {**filters, "includes_acknowledged": _flag(options, "include_acknowledged")}
 
 
 def _cosigners(options: Mapping[str, str]) -> int:

@@ -10,31 +10,34 @@ Whether a record raises an alert depends only on the records up to it, so passes
 from __future__ import annotations
 
 import math
+import time
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from contextlib import aclosing, suppress
 from datetime import datetime, timedelta
 from functools import partial
 from hashlib import sha256
-from itertools import islice
 from typing import Any, NamedTuple
 
-from replicad.client import Record
+from replicad.client import AsyncClient, Record
+from replicad.client.alert_log import STREAM, AlertLog, Type, groups_of, one_of
+from replicad.client.alerts import Alert, Kind
+from replicad.client.cursor import Range
+from replicad.client.read.cursors import Search
+from replicad.client.streams import filter_of
 from replicad.log.record import HISTORY_HEADER
 from replicad.query.event import EVENT_TIME, Event
 from replicad.query.times import EPOCH
-from replicad.rules.alert_log import STREAM, Alert, AlertLog, Kind, Type, one_of
 from replicad.rules.file import MAX_TIME_RANGES, Rule
 from replicad.rules.windows import Windows
 from replicad.text.json_text import time_text
 from replicad.text.units import DAY_S
 
-STEP_OFFSETS = 200_000  # a scan of these takes a few seconds if they are not indexed yet
 STEP_MATCHES = 10_000
 MAX_EARLIER_MATCHES = 50_000  # in the windows of one step
-MAX_GROUPS = 64  # per record
 MAX_VALUE_CHARS = 128  # a longer value is kept as a hash
-MISDATED_MS = int(1000 * DAY_S)  # between event time and arrival; more than any time zone accounts for
+OLD_MS = int(7000 * DAY_S)  # from event time to arrival; a sender may catch up after a long weekend
+AHEAD_MS = int(1000 * DAY_S)  # the other way; more than any time zone accounts for
 AUTHOR_QUIET_MS = 3_600_000  # at least, for the alerts that are about an author
 SILENCE_LOOK_BACK_MS = int(7000 * DAY_S)  # before the silence, for the groups that are expected
 
@@ -55,8 +58,12 @@ class Match(NamedTuple):
     weight: float
 
     @property
+    def is_old(self) -> bool:
+        return self.arrival_ms - self.event_ms > OLD_MS
+
+    @property
     def is_misdated(self) -> bool:
-        return abs(self.event_ms - self.arrival_ms) > MISDATED_MS
+        return self.is_old or self.event_ms - self.arrival_ms > AHEAD_MS
 
 
 def moment(time_ms: float) -> datetime:
@@ -67,12 +74,6 @@ def filters_of(rule: Rule, condition: str = f"NOT {IS_HISTORY}") -> dict[str, An
     """Return the filters for a rule's records. By default, these exclude one-time imports."""
     query = f"NOT @stream:={STREAM} {condition}"
     return {"query": f"{query} ({rule.query})" if rule.query else query, "stream": rule.stream or False}
-
-
-def groups_of(event: Event, by: Sequence[str]) -> list[Group]:
-    """Return the combinations of values, in an order that is the same in every process."""
-    groups = islice(event.combinations(by), 64 * MAX_GROUPS)
-    return sorted(groups, key=lambda group: [(value is None, value) for value in group])[:MAX_GROUPS]
 
 
 def _shortened(group: Group) -> Group:
@@ -103,38 +104,54 @@ class Evaluation:
 
     Args:
         rule: One that is not for review.
-        log: Provides the records.
+        client: Provides the records.
+        log: Provides the recorded alerts.
         is_trial: Disregard the alerts that have been recorded.
+        skipped: The authors to leave out.
+        skipped_from: The offset up to which their records still count as seen before.
 
     Attributes:
         alerts: Those that have been found, and are not recorded yet.
         undecided: The records that may match, but are too large to evaluate.
     """
 
-    def __init__(self, rule: Rule, log: AlertLog, *, is_trial: bool = False) -> None:
+    def __init__(
+        self,
+        rule: Rule,
+        client: AsyncClient,
+        log: AlertLog,
+        *,
+        is_trial: bool = False,
+        skipped: Collection[str] = (),
+        skipped_from: int = 0,
+    ) -> None:
         self.rule = rule
         self.alerts: list[Alert] = []
         self.undecided: list[Match] = []
         self._log = log
-        self._client = log.client
+        self._client = client
+        self._others = f"NOT {one_of('@author', skipped)}" if skipped else ""
+        self._skipped_from = skipped_from
         self._has_recalled = is_trial
         self._recorded_keys = set[str]()
         self._summarized: list[range] = []  # the offsets that recorded MORE alerts stand for
-        self._raised = defaultdict[tuple[str, object], list[tuple[int, int]]](list)  # offset and arrival time
+        self._raised_ms = defaultdict[tuple[str, object], list[int]](list)  # arrival times, by kind and subject
 
-    async def step(self, offsets: range) -> int:
-        """Evaluate a prefix of the offsets, and return where it ends."""
+    async def step(self, offsets: range, *, deadline: float = math.inf) -> int:
+        """Evaluate a prefix of the offsets, and return where it ends. ``deadline`` is in monotonic time."""
         rule = self.rule
-        offsets = offsets[:STEP_OFFSETS]
-        records = self._client.list(
-            offsets.start, before_offset=offsets.stop, limit=STEP_MATCHES, include_undecided=True, **filters_of(rule)
-        )
+        filters: Any = filters_of(rule, f"NOT {IS_HISTORY} {self._others}") | {"include_undecided": True}
+        match_filter = filter_of(filters, default_stream="")
+        cursor = Search(Range(offsets.start, "confirmed", match_filter, min_offset=offsets[-1], end=offsets.stop))
         matches: list[Match] = []
         undecided: list[Match] = []
-        async for record in records:
-            (undecided if record.undecided else matches).append(self._match_of(record))
-        if len(matches) + len(undecided) == STEP_MATCHES:
-            offsets = range(offsets.start, max(match.offset for match in matches + undecided) + 1)
+        async with aclosing(self._log.nodes.read(cursor)) as pages:
+            async for records in pages:
+                for record in records:
+                    (undecided if record.undecided else matches).append(self._match_of(record))
+                if len(matches) + len(undecided) >= STEP_MATCHES or time.monotonic() >= deadline:
+                    offsets = range(offsets.start, min(cursor.next_offset, offsets.stop))
+                    break
         if matches:
             await self._recall(since_ms=matches[0].arrival_ms)
             if rule.above is not None:
@@ -210,7 +227,7 @@ class Evaluation:
                 self._summarized.append(range(alert.record, alert.last_record + 1))
             elif since_ms - alert.until_ms < self._quiet_ms(alert.kind) > 0:
                 for subject in await self._subjects_of(alert):
-                    self._raised[alert.kind, subject].append((alert.record, alert.until_ms))
+                    self._raised_ms[alert.kind, subject].append(alert.until_ms)
         self._has_recalled = True
 
     async def _subjects_of(self, alert: Alert) -> Sequence[object]:
@@ -229,14 +246,15 @@ class Evaluation:
 
     def _is_quiet(self, kind: Kind, match: Match, index: int = 0) -> bool:
         quiet_ms = self._quiet_ms(kind)
-        raised = reversed(self._raised.get((kind, self._subject_of(kind, match, index)), ()))
-        return any(offset <= match.offset and match.arrival_ms - time_ms < quiet_ms for offset, time_ms in raised)
+        raised_ms = reversed(self._raised_ms.get((kind, self._subject_of(kind, match, index)), ()))
+        # A later alert may exist if another evaluation has left out some authors.
+        return any(abs(match.arrival_ms - time_ms) < quiet_ms for time_ms in raised_ms)
 
     def _raise(self, kind: Kind, match: Match, index: int = 0, *, total: int = 1, since_ms: int | None = None) -> None:
         if self._is_quiet(kind, match, index):
             return
         if self._quiet_ms(kind):
-            self._raised[kind, self._subject_of(kind, match, index)].append((match.offset, match.arrival_ms))
+            self._raised_ms[kind, self._subject_of(kind, match, index)].append(match.arrival_ms)
         if not any(match.offset in offsets for offsets in self._summarized):
             name = f"{match.offset}.{index}" if index else match.offset
             times = {"since_ms": since_ms or match.arrival_ms, "until_ms": match.arrival_ms}
@@ -249,7 +267,7 @@ class Evaluation:
 
     def _unless_old(self, matches: Iterable[Match]) -> Iterator[Match]:
         for match in matches:
-            if match.arrival_ms - match.event_ms > MISDATED_MS:
+            if match.is_old:
                 self._raise(Kind.OLD, match)
             else:
                 yield match
@@ -259,19 +277,22 @@ class Evaluation:
     async def _find_new(self, matches: Sequence[Match], offsets: range) -> None:
         rule = self.rule
         new_ms = 1000 * rule.new_s
-        since = moment(matches[0].arrival_ms - MISDATED_MS - new_ms)
+        since = moment(matches[0].arrival_ms - OLD_MS - new_ms)
         count = partial(self._client.count, by=rule.by, seen=True, since=since, clock="event")
-        before = await count(before_offset=offsets.start, **filters_of(rule, "")) if offsets.start else None
-        imported = await count(from_offset=offsets.start, before_offset=offsets.stop, **filters_of(rule, IS_HISTORY))
+        skipped_from = self._skipped_from if self._others else offsets.start
+        rows = [*(await count(before_offset=skipped_from, **filters_of(rule, ""))).rows] if skipped_from else []
+        for part, condition in ((range(skipped_from, offsets.start), ""), (offsets, IS_HISTORY)):
+            if part:
+                filters = filters_of(rule, f"{condition} {self._others}")
+                rows += (await count(from_offset=part.start, before_offset=part.stop, **filters)).rows
         last_ms = defaultdict[Group, float](lambda: -math.inf)
-        for row in (*(before.rows if before else ()), *imported.rows):
+        for row in rows:
             group = _shortened(row.values)
             last_ms[group] = max(last_ms[group], row.last_seen_ms or 0)
         for match in matches:
             for index, group in enumerate(match.groups):
                 if any(group) and last_ms[group] < min(match.event_ms, match.arrival_ms) - new_ms:
-                    is_old = match.arrival_ms - match.event_ms > MISDATED_MS
-                    self._raise(Kind.OLD if is_old else Kind.NEW, match, index)
+                    self._raise(Kind.OLD if match.is_old else Kind.NEW, match, index)
                 last_ms[group] = max(last_ms[group], match.event_ms)
 
     async def _apply_threshold(self, matches: Sequence[Match], offsets: range, *, above: int) -> None:
@@ -303,12 +324,14 @@ class Evaluation:
         since_ms = max(0, matches[0].arrival_ms - within_ms)
         ranges = _ranges_around([match.event_ms for match in matches if not match.is_misdated], within_ms)
         periods = [f"@event_time:[{time_text(first)} TO {time_text(last)}]" for first, last in ranges]
-        condition = f"NOT {IS_HISTORY} ({' OR '.join([f'@time:>={time_text(since_ms)}', *periods])})"
+        condition = f"NOT {IS_HISTORY} {self._others} ({' OR '.join([f'@time:>={time_text(since_ms)}', *periods])})"
         records = self._client.list(
             before_offset=before_offset,
             newest_first=True,
             limit=MAX_EARLIER_MATCHES,
-            since=moment(since_ms - 2 * MISDATED_MS),  # so that the search does not slow down as the log grows
+            since=moment(
+                min([since_ms, *(first - AHEAD_MS for first, _ in ranges)])
+            ),  # so that the search does not slow down as the log grows
             **filters_of(self.rule, condition),
         )
         return [self._match_of(record) async for record in records][::-1]

@@ -9,13 +9,14 @@ from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
 
+from replicad.client.alert_log import STREAM
+from replicad.client.alerts import SEVERITIES
 from replicad.config.file import FILE_BYTES, parse_yaml, text_of
 from replicad.config.sections import Draft, Fault, InvalidError, SectionReader, keys_of
 from replicad.config.values import BadValue, Choice, Count, FieldNames, Key, Period, Text, duration_text, shown
 from replicad.errors import BadRequest, ConfigError
 from replicad.log.streams import Streams
 from replicad.query.parser import parse_query
-from replicad.rules.alert_log import SEVERITIES, STREAM
 from replicad.text.units import DAY_S
 
 NAME_CHARS = 56  # so that the ID of an alert has room for it
@@ -27,7 +28,7 @@ UNDECIDED = "undecided"  # the name under which records are reported that no rul
 _NAME = re.compile(rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARS - 1}}}")
 _VARIABLE = re.compile(r"[A-Za-z_]\w{0,63}", re.ASCII)
 _LONGEST_ADDITION = " OR ".join(
-    ["@event_time:[2027-01-01T00:00:00.000Z TO 2027-01-01T00:00:00.000Z]"] * (MAX_TIME_RANGES + 3)
+    ["@event_time:[2027-01-01T00:00:00.000Z TO 2027-01-01T00:00:00.000Z]"] * (MAX_TIME_RANGES + 8)
 )
 #: The keys that each kind of rule accepts, besides those that all do. A kind is named after the key that selects it.
 _KINDS = {

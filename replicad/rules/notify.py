@@ -12,12 +12,13 @@ from collections.abc import Mapping, Sequence
 from importlib.util import find_spec
 from itertools import groupby
 from typing import Any
-from urllib.parse import quote
+from urllib.parse import quote, urlencode
 
+from replicad.client.alert_log import AlertLog, Type, one_of
+from replicad.client.alerts import SEVERITIES, Alert, search_of, sentence_of
 from replicad.errors import ServiceError
+from replicad.log.limits import MAX_INT64
 from replicad.process.libraries import install_remedy, missing_text
-from replicad.rules.alert_log import SEVERITIES, AlertLog, Entry, Type, one_of
-from replicad.rules.description import link_to, sentence_of, values_of
 
 GATEWAY_VARIABLE = "REPLICAD_HTTP"
 MAX_PENDING = 5000  # per destination and pass
@@ -78,16 +79,13 @@ async def deliver(log: AlertLog, destinations: Sequence[str], environment: Mappi
 
 async def _deliver_to(variable: str, log: AlertLog, environment: Mapping[str, str]) -> str:
     last = await log.newest(Type.DELIVERY, one_of("to", [variable]))
-    newest = log.entries(Type.ALERT, one_of("notify", [variable]), newest_first=True, limit=1)
-    through = last.body["through"] if last else -1
-    if not [entry async for entry in newest if entry.offset > through]:
-        return fault_of(variable, environment, checks_url=False)
-    if fault := await asyncio.to_thread(fault_of, variable, environment, checks_url=True):
+    # A delivery that was resubmitted after a restore names an offset of the earlier log.
+    offsets = range(min(last.body["through"], last.offset) + 1 if last else 0, MAX_INT64)
+    entries = log.entries(Type.ALERT, one_of("notify", [variable]), offsets=offsets, limit=MAX_PENDING)
+    pending = [entry.alert async for entry in entries]
+    if fault := await asyncio.to_thread(fault_of, variable, environment, checks_url=bool(pending)):
         return fault
-    start = through + 1 if last and through >= (await log.client.status()).begin else None  # else it has been deleted
-    entries = log.entries(Type.ALERT, one_of("notify", [variable]), from_offset=start, limit=MAX_PENDING)
-    pending = [entry async for entry in entries if entry.offset > through]
-    messages = [list(run) for _, run in groupby(pending, lambda entry: entry.alert.rule)]
+    messages = [list(run) for _, run in groupby(pending, lambda alert: alert.rule)]
     for alerts in messages if len(messages) <= MAX_MESSAGES else [pending]:
         message = await _message(alerts, log, gateway=environment.get(GATEWAY_VARIABLE, ""))
         if reason := await asyncio.to_thread(_send, environment[variable], **message):
@@ -97,19 +95,19 @@ async def _deliver_to(variable: str, log: AlertLog, environment: Mapping[str, st
     return ""
 
 
-async def _message(entries: Sequence[Entry], log: AlertLog, *, gateway: str) -> dict[str, str]:
-    ranked = sorted(entries, key=lambda entry: SEVERITIES.index(entry.alert.severity))
-    first = ranked[0].alert
-    rules = Counter(entry.alert.rule for entry in ranked)
+async def _message(alerts: Sequence[Alert], log: AlertLog, *, gateway: str) -> dict[str, str]:
+    ranked = sorted(alerts, key=lambda alert: SEVERITIES.index(alert.severity))
+    first = ranked[0]
+    rules = Counter(alert.rule for alert in ranked)
     title = f"replicad {first.severity}: {first.rule}"
     lines = [first.description] if first.description and len(rules) == 1 else []
     if len(rules) > 1:
         title += " and other rules"
         lines.append(", ".join(f"{rule} ({count:,})" for rule, count in rules.items()))
-    for entry in ranked[:MAX_LINES]:
-        alert = entry.alert
-        sentence = sentence_of(alert, await values_of(alert, log), inert)
-        lines += [f"Alert {entry.offset}, {alert.rule}: {sentence}", link_to(alert, gateway)]
+    for alert in ranked[:MAX_LINES]:
+        lines.append(f"Alert {alert.offset}, {alert.rule}: {sentence_of(await log.with_values(alert), inert)}")
+        if gateway and (search := search_of(alert)):
+            lines.append(f"{gateway.rstrip('/')}/#{urlencode(search)}")
     if len(ranked) > MAX_LINES:
         lines.append(f"For the other {len(ranked) - MAX_LINES:,}, run: replicad-cli alerts")
-    return {"title": title, "body": "\n".join(filter(None, lines)), "severity": first.severity}
+    return {"title": title, "body": "\n".join(lines), "severity": first.severity}

@@ -1,4 +1,4 @@
-"""The daily review: summaries, acknowledgments, signatures, and the report on them. Days are in UTC."""
+"""The daily review: summaries, signatures, and the report on them. Days are in UTC."""
 
 from __future__ import annotations
 
@@ -7,24 +7,16 @@ from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, NamedTuple
 
-from replicad.errors import BadRequest, NotFound
-from replicad.rules.alert_log import STREAM, AlertLog, Entry, Type
+from replicad.client import AsyncClient
+from replicad.client.alert_log import AlertLog, Entry, Type, check_note
+from replicad.errors import BadRequest
 from replicad.rules.evaluation import filters_of, moment
 from replicad.rules.file import RulesFile
 from replicad.text.units import period_text
 
 LATE_MS = 3_600_000  # after the end of its day, a summary waits this long for lagging rules, and then counts as late
-MAX_NOTE_CHARS = 2000
 MAX_REPORT_DAYS = 4000
 DAY = timedelta(days=1)
-
-
-class Statement(NamedTuple):
-    """An acknowledgment or a signature."""
-
-    author: str
-    time_ms: int
-    note: str
 
 
 class Day(NamedTuple):
@@ -41,7 +33,7 @@ class Day(NamedTuple):
     evaluated: str
     alerts: int
     open: int
-    signature: Statement | None
+    signature: Entry | None
     reviewed: Mapping[str, int]
 
 
@@ -57,7 +49,9 @@ def _days(first: date, stop: date) -> Iterator[date]:
     return (first + number * DAY for number in range((stop - first).days))
 
 
-async def summarize_days(log: AlertLog, file: RulesFile, *, now_ms: int, lagging: Sequence[str]) -> None:
+async def summarize_days(
+    client: AsyncClient, log: AlertLog, file: RulesFile, *, now_ms: int, lagging: Sequence[str]
+) -> None:
     """Record that each day has been evaluated, once it has ended. Raises ReplicadError."""
     if last := await log.newest(Type.SUMMARY):
         first = date.fromisoformat(last.body["day"]) + DAY
@@ -70,61 +64,23 @@ async def summarize_days(log: AlertLog, file: RulesFile, *, now_ms: int, lagging
         for rule in file.rules:
             if rule.review:
                 period: dict[str, Any] = {"since": start_of(day), "until": start_of(day + DAY)}
-                reviewed[rule.name] = (await log.client.count(**period, **filters_of(rule))).total
+                reviewed[rule.name] = (await client.count(**period, **filters_of(rule))).total
         body = {"day": day.isoformat(), "lagging": lagging, "reviewed": reviewed, "rules": file.definitions}
         await log.put(Type.SUMMARY, day.isoformat(), body)
 
 
-async def alerts_with_acknowledgments(
-    log: AlertLog, query: str = "", **period: Any
-) -> dict[int, tuple[Entry, Statement | None]]:
-    """Return the alerts by offset, each with its first acknowledgment. Raises ReplicadError."""
-    alerts: dict[int, tuple[Entry, Statement | None]] = {}
-    async for entry in log.entries(Type.ALERT, query, **period):
-        alerts[entry.offset] = (entry, None)
-    if alerts:
-        first, _ = alerts[min(alerts)]
-        async for entry in log.entries(Type.ACKNOWLEDGMENT, since=moment(first.time_ms)):
-            offset = entry.body.get("alert")
-            # Nobody can acknowledge an alert in advance.
-            if type(offset) is int and offset < entry.offset and offset in alerts and not alerts[offset][1]:
-                alerts[offset] = (alerts[offset][0], _statement_of(entry))
-    return alerts
-
-
-def _statement_of(entry: Entry) -> Statement:
-    note = entry.body.get("note")
-    return Statement(entry.author, entry.time_ms, note[:MAX_NOTE_CHARS] if isinstance(note, str) else "")
-
-
-def _check_note(note: str) -> None:
-    if not note.strip() or len(note) > MAX_NOTE_CHARS:
-        raise BadRequest(f"the note must have 1 to {MAX_NOTE_CHARS:,} characters; say what was found or done")
-
-
-async def acknowledge(log: AlertLog, offsets: Sequence[int], note: str) -> None:
-    """Acknowledge alerts, provided that all of them exist. Raises ReplicadError."""
-    _check_note(note)
-    for offset in offsets:
-        if not [entry async for entry in log.entries(Type.ALERT, from_offset=offset, before_offset=offset + 1)]:
-            raise NotFound(f"there is no alert {offset}; use a number from `replicad-cli alerts`")
-    for offset in offsets:
-        payload = {"type": Type.ACKNOWLEDGMENT, "alert": offset, "note": note}
-        await log.client.post(payload, stream=STREAM, write_concern="majority")
-
-
-async def sign(log: AlertLog, day: date, note: str) -> None:
+async def sign(client: AsyncClient, log: AlertLog, day: date, note: str) -> None:
     """State that a day has been reviewed. Raises ReplicadError."""
-    _check_note(note)
-    today = moment((await log.client.status()).time_ms).date()
+    check_note(note)
+    today = moment((await client.status()).time_ms).date()
     if day >= today:
         raise BadRequest(f"{day} has not ended in UTC yet; the last day that can be signed is {today - DAY}")
-    await log.client.post({"type": Type.SIGNATURE, "day": day, "note": note}, stream=STREAM, write_concern="majority")
+    await log.post(Type.SIGNATURE, {"day": day.isoformat(), "note": note})
 
 
-async def report(log: AlertLog, first: date, stop: date) -> list[Day]:
+async def report(client: AsyncClient, log: AlertLog, first: date, stop: date) -> list[Day]:
     """Return the days from ``first`` up to ``stop`` or today. Raises ReplicadError."""
-    status = await log.client.status()
+    status = await client.status()
     stop = min(stop, moment(status.time_ms).date() + DAY)
     if not 0 < (stop - first).days <= MAX_REPORT_DAYS:
         raise BadRequest(
@@ -133,18 +89,17 @@ async def report(log: AlertLog, first: date, stop: date) -> list[Day]:
     since = start_of(first)
     summaries = {entry.body["day"]: entry async for entry in log.entries(Type.SUMMARY, since=since, newest_first=True)}
     ends_ms = {day.isoformat(): _end_ms(day) for day in _days(first, stop)}
-    signatures: dict[str, Statement] = {}
+    signatures: dict[str, Entry] = {}
     async for entry in log.entries(Type.SIGNATURE, since=since):
         signed = entry.body.get("day")
         if isinstance(signed, str) and entry.time_ms >= ends_ms.get(signed, entry.time_ms + 1):
-            signatures.setdefault(signed, _statement_of(entry))
+            signatures.setdefault(signed, entry)
     raised = Counter[date]()
     unacknowledged = Counter[date]()
-    alerts = await alerts_with_acknowledgments(log, since=since, until=start_of(stop))
-    for entry, acknowledgment in alerts.values():
-        raised[moment(entry.time_ms).date()] += 1
-        unacknowledged[moment(entry.time_ms).date()] += acknowledgment is None
-    oldest = log.client.list(limit=1, stream=False, include_system=True)
+    async for alert in log.alerts(includes_acknowledged=True, since=since, until=start_of(stop)):
+        raised[moment(alert.time_ms).date()] += 1
+        unacknowledged[moment(alert.time_ms).date()] += alert.acknowledged_by is None
+    oldest = client.list(limit=1, stream=False, include_system=True)
     complete_from = min([moment(record.time_ms).date() + DAY async for record in oldest] or [stop])
 
     rows = []

@@ -1,4 +1,4 @@
-"""Make one pass over the new records, or try rules on past ones."""
+"""Make one pass over the new records, or try a rule on past ones."""
 
 from __future__ import annotations
 
@@ -6,13 +6,16 @@ import asyncio
 import json
 import time
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Iterable, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import datetime
 from hashlib import sha256
+from typing import Any
 
 from replicad.client import AsyncClient, Consumer, Status
+from replicad.client.alert_log import CONSUMER, AlertLog, Entry, Type, alert_log_of
+from replicad.client.alerts import STORED_FIELDS, Alert, Kind
 from replicad.config.role import Role
 from replicad.errors import (
     BadRequest,
@@ -25,17 +28,19 @@ from replicad.errors import (
     ServiceError,
     Unavailable,
 )
-from replicad.rules.alert_log import CONSUMER, Alert, AlertLog, Entry, Kind, Type
 from replicad.rules.evaluation import Evaluation, Match, alert_of, moment
 from replicad.rules.file import UNDECIDED, Rule, RulesFile
+from replicad.rules.floods import flooders_in
 from replicad.rules.notify import deliver
-from replicad.rules.position import note_of, start_of
+from replicad.rules.position import flooders_of, note_of, start_of
 from replicad.rules.review import summarize_days
 from replicad.text.units import period_text
+from replicad.wire.consumers import Place
 
 MAX_ALERTS = 10  # per rule and pass, besides the one for all the rest
 MAX_FOUND = 50_000  # a rule that has found this many alerts continues in the next pass
-PASS_S = 30.0  # after this time, a rule continues in the next pass
+READ_S = 20.0  # after this time, the rules read no further records until the next pass
+GRACE_S = 20.0  # for evaluating those that they have read
 CONCURRENT_RULES = 4
 DETAIL_CHARS = 500
 
@@ -45,7 +50,7 @@ class PassResult:
     """What a pass has done.
 
     Attributes:
-        is_first: It has added the consumer, so there was nothing to evaluate yet.
+        is_first: It has added the consumer.
         alerts: Those that it has recorded.
         failures: Why each of these rules has not evaluated all new records.
         undelivered: Why each of these destinations has not received all alerts.
@@ -57,22 +62,20 @@ class PassResult:
     undelivered: dict[str, str] = field(default_factory=dict)
 
 
-async def run_pass(client: AsyncClient, file: RulesFile, environment: Mapping[str, str]) -> PassResult:
+async def run_pass(
+    client: AsyncClient, file: RulesFile, environment: Mapping[str, str], *, first_place: Place = "end"
+) -> PassResult:
     """Evaluate the new records, and send the alerts. Raises CommandRejected or ReplicadError."""
-    result = PassResult()
     status = await client.status()  # first, so that the pass covers everything up to its time
-    consumer = await _own_consumer(client, result)
-    log = await AlertLog.open(client)
-    try:
-        await _Pass(log, file, consumer, status, result).run()
-    except ServiceError:
-        await deliver(log, file.destinations, environment)
-        raise
-    result.undelivered = await deliver(log, file.destinations, environment)
-    return result
+    consumer, is_first = await _own_consumer(client, first_place)
+    log = await alert_log_of(client)
+    one_pass = _Pass(client, log, file, consumer=consumer, status=status, environment=environment)
+    one_pass.result.is_first = is_first
+    await one_pass.run()
+    return one_pass.result
 
 
-async def _own_consumer(client: AsyncClient, result: PassResult) -> Consumer:
+async def _own_consumer(client: AsyncClient, first_place: Place) -> tuple[Consumer, bool]:
     principal = await client.principal()
     if principal.streams or not {Role.READER, Role.WRITER}.issubset(principal.roles):
         raise CommandRejected(
@@ -80,6 +83,7 @@ async def _own_consumer(client: AsyncClient, result: PassResult) -> Consumer:
             remedy="set AUTH_TOKEN to a token that has the reader and writer roles, and is not stream-limited",
             exit_code=ExitCode.DENIED,
         )
+    is_first = False
     try:
         consumer = await client.consumer(CONSUMER)
     except NotFound as exc:
@@ -87,16 +91,16 @@ async def _own_consumer(client: AsyncClient, result: PassResult) -> Consumer:
             remedy = f"as an admin, run `replicad-cli consumers add {CONSUMER} --from end --owner {principal.name}`"
             raise CommandRejected("the runner has no position", remedy=remedy, exit_code=ExitCode.NOT_FOUND) from exc
         with suppress(IdConflict):  # another runner was faster
-            await client.add_consumer(CONSUMER, "end", owner=principal.name)
+            await client.add_consumer(CONSUMER, first_place, owner=principal.name)
         consumer = await client.consumer(CONSUMER)
-        result.is_first = True
+        is_first = True
     if consumer.owner != principal.name:
         raise CommandRejected(
             f"alerts count only if they come from the owner of the consumer {CONSUMER}, which is not {principal.name}",
             remedy=f"use its token, or run `replicad-cli consumers reset {CONSUMER} --owner {principal.name}`",
             exit_code=ExitCode.DENIED,
         )
-    return consumer
+    return consumer, is_first
 
 
 def check_retention(rule: Rule, status: Status) -> None:
@@ -108,35 +112,72 @@ def check_retention(rule: Rule, status: Status) -> None:
         )
 
 
+async def _all_of(work: Iterable[Awaitable[None]]) -> None:
+    """Finish all of the work, and then raise its first error."""
+    for outcome in await asyncio.gather(*work, return_exceptions=True):
+        if outcome:
+            raise outcome
+
+
 class _Pass:
-    def __init__(self, log: AlertLog, file: RulesFile, consumer: Consumer, status: Status, result: PassResult) -> None:
+    def __init__(
+        self,
+        client: AsyncClient,
+        log: AlertLog,
+        file: RulesFile,
+        *,
+        consumer: Consumer,
+        status: Status,
+        environment: Mapping[str, str],
+    ) -> None:
+        self.result = PassResult()
+        self._client = client
         self._log = log
         self._file = file
         self._consumer = consumer
         self._status = status
-        self._result = result
+        self._environment = environment
         self._end = consumer.commit_size
-        self._deadline = time.monotonic() + PASS_S
         self._slots = asyncio.Semaphore(CONCURRENT_RULES)
         self._lagging: dict[str, int] = {}
         self._undecided: dict[int, Match] = {}
 
     async def run(self) -> None:
+        try:
+            is_committed = await self._evaluate()
+        except ServiceError:
+            await self._deliver()
+            raise
+        await self._deliver()
+        if is_committed:
+            now_ms = self._status.time_ms
+            await summarize_days(self._client, self._log, self._file, now_ms=now_ms, lagging=sorted(self._lagging))
+
+    async def _deliver(self) -> None:
+        self.result.undelivered = await deliver(self._log, self._file.destinations, self._environment)
+
+    async def _evaluate(self) -> bool:
+        """Record the alerts, and return whether this pass has committed, rather than another runner."""
         in_force = await self._record_rules()
         for name, reason in self._file.invalid.items():
             await self._fail(Rule(name, notify=self._file.notify), reason, start_of(name, self._consumer))
-        outcomes = await asyncio.gather(
-            *(self._run_rule(rule, in_force) for rule in self._file.rules), return_exceptions=True
-        )
-        for outcome in outcomes:
-            if outcome:
-                raise outcome
-        undecided = Evaluation(Rule(UNDECIDED, notify=tuple(self._file.destinations)), self._log)
+        # Those that are furthest behind go first, so that each gets its turn.
+        rules = sorted(self._file.rules, key=lambda rule: start_of(rule.name, self._consumer))
+        flooders = await self._flooders(rules)
+        if flooders:
+            deadline = time.monotonic() + READ_S
+            await _all_of(self._run_without(flooders, rule, deadline) for rule in rules)
+            await self._deliver()
+        deadline = time.monotonic() + READ_S
+        await _all_of(self._run_rule(rule, in_force, deadline) for rule in rules)
+        undecided = Evaluation(Rule(UNDECIDED, notify=tuple(self._file.destinations)), self._client, self._log)
         await undecided.report_undecided(self._undecided.values())
         await self._record(undecided)
-        with suppress(IdConflict):  # another runner has committed its own progress
-            await self._commit()
-            await summarize_days(self._log, self._file, now_ms=self._status.time_ms, lagging=sorted(self._lagging))
+        try:
+            await self._commit(note_of(self._lagging, flooders))
+        except IdConflict:
+            return False
+        return True
 
     async def _record_rules(self) -> Entry:
         """Return the record of the rules in force, which is added if they have changed."""
@@ -151,19 +192,48 @@ class _Pass:
             raise Unavailable("the record of the rules cannot be read back; try again")
         return entry
 
-    async def _run_rule(self, rule: Rule, in_force: Entry) -> None:
-        evaluation = Evaluation(rule, self._log)
+    async def _flooders(self, rules: Sequence[Rule]) -> set[str]:
+        position = self._consumer.position
+        is_behind = any(start_of(rule.name, self._consumer) < position for rule in rules)
+        known = flooders_of(self._consumer) if is_behind else []
+        try:
+            return await flooders_in(self._log.nodes, range(position, self._end), known=known)
+        except ServiceError:  # the rules will report it
+            return set(known)
+
+    async def _run_without(self, flooders: set[str], rule: Rule, deadline: float) -> None:
+        """Raise the alerts about other authors early. Whatever this misses, the full evaluation finds later."""
+        if rule.silent_s or rule.review:
+            return
+        skipped_from = start_of(rule.name, self._consumer)
+        evaluation = Evaluation(rule, self._client, self._log, skipped=flooders, skipped_from=skipped_from)
+        start = self._consumer.position
+        async with self._slots:
+            with suppress(ServiceError, TimeoutError):
+                async with asyncio.timeout(deadline + GRACE_S - time.monotonic()):
+                    check_retention(rule, self._status)
+                    while start < self._end and _may_continue(evaluation, deadline):
+                        start = await evaluation.step(range(start, self._end), deadline=deadline)
+            alerts, _ = _within_limit(evaluation.alerts)
+            for alert in alerts:
+                await self._put(alert)
+
+    async def _run_rule(self, rule: Rule, in_force: Entry, deadline: float) -> None:
+        evaluation = Evaluation(rule, self._client, self._log)
         start = stop = start_of(rule.name, self._consumer)
         error = None
         async with self._slots:
             try:
-                check_retention(rule, self._status)
-                if rule.silent_s:
-                    await evaluation.check_silence(now_ms=self._status.time_ms, in_force_ms=in_force.time_ms)
-                if rule.silent_s or rule.review:
-                    stop = self._end
-                while stop < self._end and (stop == start or self._may_continue(evaluation)):
-                    stop = await self._step(evaluation, stop)
+                async with asyncio.timeout(deadline + GRACE_S - time.monotonic()):
+                    check_retention(rule, self._status)
+                    if rule.silent_s:
+                        await evaluation.check_silence(now_ms=self._status.time_ms, in_force_ms=in_force.time_ms)
+                    if rule.silent_s or rule.review:
+                        stop = self._end
+                    while stop < self._end and (stop == start or _may_continue(evaluation, deadline)):
+                        stop = await self._step(evaluation, stop, deadline)
+            except TimeoutError:
+                pass
             except ServiceError as exc:
                 error = exc
             await self._record(evaluation)
@@ -174,12 +244,9 @@ class _Pass:
             reason = error.message if error else f"it is {self._end - stop:,} records behind"
             await self._fail(rule, reason, stop, raises_alert=is_lasting)
 
-    def _may_continue(self, evaluation: Evaluation) -> bool:
-        return time.monotonic() < self._deadline and len(evaluation.alerts) + len(evaluation.undecided) < MAX_FOUND
-
-    async def _step(self, evaluation: Evaluation, start: int) -> int:
+    async def _step(self, evaluation: Evaluation, start: int, deadline: float) -> int:
         try:
-            return await evaluation.step(range(start, self._end))
+            return await evaluation.step(range(start, self._end), deadline=deadline)
         except OffsetExpired as exc:
             if exc.offset is None or exc.offset <= start:
                 raise
@@ -189,7 +256,7 @@ class _Pass:
 
     async def _fail(self, rule: Rule, reason: str, continue_at: int, *, raises_alert: bool = True) -> None:
         self._lagging[rule.name] = continue_at
-        self._result.failures[rule.name] = reason
+        self.result.failures[rule.name] = reason
         if raises_alert:
             today = moment(self._status.time_ms).date()
             await self._put(alert_of(rule, Kind.FAILURE, today, total=0, detail=reason[:DETAIL_CHARS]))
@@ -210,18 +277,20 @@ class _Pass:
                 raise Unavailable("another runner is evaluating the same records; try again")
 
     async def _put(self, alert: Alert) -> Entry | None:
-        earlier = await self._log.put(Type.ALERT, alert.key, alert._asdict())
+        earlier = await self._log.put(Type.ALERT, alert.key, {name: getattr(alert, name) for name in STORED_FIELDS})
         if earlier is None:
-            self._result.alerts.append(alert)
+            self.result.alerts.append(alert)
         return earlier
 
-    async def _commit(self) -> None:
-        client = self._log.client
-        note = note_of(self._lagging)
-        consumer = await client.commit_consumer(CONSUMER, self._end, version=self._consumer.version, note=note)
+    async def _commit(self, note: str) -> None:
+        consumer = await self._client.commit_consumer(CONSUMER, self._end, version=self._consumer.version, note=note)
         if consumer.note != note:  # a commit is ignored unless a record is pending
-            await self._log.put(Type.PROGRESS, str(self._end), {})
-            await client.commit_consumer(CONSUMER, self._end, version=consumer.version, note=note)
+            await self._log.post(Type.PROGRESS, {})
+            await self._client.commit_consumer(CONSUMER, self._end, version=consumer.version, note=note)
+
+
+def _may_continue(evaluation: Evaluation, deadline: float) -> bool:
+    return time.monotonic() < deadline and len(evaluation.alerts) + len(evaluation.undecided) < MAX_FOUND
 
 
 def _within_limit(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
@@ -235,17 +304,19 @@ def _within_limit(alerts: Sequence[Alert]) -> tuple[list[Alert], list[Alert]]:
     return sorted(ranked[:MAX_ALERTS], key=lambda alert: alert.record or 0), ranked[MAX_ALERTS:]
 
 
-async def try_rule(log: AlertLog, rule: Rule, status: Status, *, since: datetime) -> list[Alert]:
+async def try_rule(client: AsyncClient, log: AlertLog, rule: Rule, *, since: datetime) -> list[Alert]:
     """Return the alerts that the records since an arrival time would raise, without a limit. Raises ReplicadError."""
+    status = await client.status()
     check_retention(rule, status)
-    evaluation = Evaluation(rule, log, is_trial=True)
+    evaluation = Evaluation(rule, client, log, is_trial=True)
     if rule.silent_s:
         await evaluation.check_silence(now_ms=status.time_ms, in_force_ms=0)
     elif not rule.review:
-        first = log.client.list(since=since, limit=1, stream=rule.stream or False, include_system=True)
-        for offset in [record.offset async for record in first]:
-            start = offset
-            while start < status.commit_size:
-                start = await evaluation.step(range(start, status.commit_size))
+        records: dict[str, Any] = {"since": since, "limit": 1, "stream": rule.stream or False, "include_system": True}
+        first = [record.offset async for record in client.list(**records)]
+        last = [record.offset async for record in client.list(newest_first=True, **records)]
+        offsets = range(first[0], last[0] + 1) if first and last else range(0)
+        while offsets:
+            offsets = range(await evaluation.step(offsets), offsets.stop)
         await evaluation.report_undecided(evaluation.undecided)
     return evaluation.alerts

@@ -12,8 +12,8 @@ from pathlib import Path
 from typing import Any
 from uuid import uuid4
 
-from replicad.client import AsyncClient
-from replicad.rules.alert_log import Alert, AlertLog, Type
+from replicad.client import Alert, AsyncClient
+from replicad.client.alert_log import Type, alert_log_of
 from replicad.rules.file import load_rules
 from replicad.rules.runner import PassResult, run_pass
 
@@ -83,7 +83,7 @@ class Watch:
         return await run_pass(self.client, load_rules(self.path, tolerates_invalid=True), self.environment)
 
     async def alerts(self) -> list[Alert]:
-        log = await AlertLog.open(self.client)
+        log = await alert_log_of(self.client)
         return [entry.alert async for entry in log.entries(Type.ALERT, f"notify:={self.name}")]
 
     async def raised(self) -> list[tuple[str, int | None]]:

@@ -31,7 +31,7 @@
     _replicad_auditor_step: "{{ 'history' if _replicad_has_new_history else 'policy' }}"
     _replicad_next_steps:
       - The cluster accepts posts. Give your own clients the addresses above, and back up {{ replicad_fleet_dir }}
-      - If a lost host held S3 credentials, client tokens or a heartbeat URL, replace them
+      - If a lost host held S3 credentials, client tokens, or a heartbeat or notification URL, replace them
       - >-
         {{ 'The hosts can resend lost journal entries, but this also brings back erased entries that are no longer in the log:
             ansible-playbook replicad.cluster.deploy -e replicad_journal_resend=true' | split | join(' ')

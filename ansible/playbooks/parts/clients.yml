@@ -1,6 +1,6 @@
 ---
-# Deploy the HTTP gateways, archivers, heartbeats and imports, or update their node lists and certificates. Requires a
-# later summary.yml. The groups are optional, and Ansible warns about patterns with unknown groups.
+# Deploy the HTTP gateways, archivers, heartbeats, rules and imports, or update their node lists and certificates.
+# Requires a later summary.yml. The groups are optional, and Ansible warns about patterns with unknown groups.
 - name: Deploy the gateways one at a time
   hosts: "{{ 'replicad_gateways' if 'replicad_gateways' in groups else '!all' }}"
   gather_facts: false
@@ -37,6 +37,19 @@
       ansible.builtin.import_role:
         name: replicad.cluster.replicad
         tasks_from: heartbeat
+
+- name: Deploy the rules
+  hosts: "{{ 'replicad_reachable' if 'replicad_reachable' in groups else '!all' }}"
+  gather_facts: false
+  become: true
+  tasks:
+    - name: Update the rules
+      ansible.builtin.include_tasks: tasks/update.yml
+      vars:
+        _replicad_update_name: rules file
+        _replicad_update_role: replicad.cluster.replicad
+        _replicad_update_tasks: rules
+      when: replicad_rules | default('') is truthy or replicad_host.has_rules | default(false)
 
 - name: Deploy the imports
   hosts: "{{ '_replicad_importers' if '_replicad_importers' in groups else '!all' }}"

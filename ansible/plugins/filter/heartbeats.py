@@ -13,6 +13,7 @@ SENDERS_VARIABLE = "replicad_senders_heartbeat_url"
 GROUPS = {
     CLUSTER_VARIABLE: "replicad",
     SENDERS_VARIABLE: "replicad",
+    "replicad_rules_heartbeat_url": "replicad",
     "replicad_archive_heartbeat_url": "replicad_archivers",
     "replicad_auditor_heartbeat_url": "replicad_auditors",
 }

@@ -125,6 +125,7 @@ class Survey(TypedDict, total=False):
     status_text: str
     has_firewall: bool
     has_heartbeat: bool
+    has_rules: bool
     has_key: bool
     has_log: bool
     recovering_size: int | None

@@ -50,6 +50,7 @@ has_unit: {description: Whether that unit is installed., type: bool}
 status_text: {description: The unit's status line., type: str}
 has_firewall: {description: Whether replicad-firewall.service is installed., type: bool}
 has_heartbeat: {description: Whether the playbooks have set up heartbeats on the host., type: bool}
+has_rules: {description: Whether the playbooks have set up rules on the host., type: bool}
 has_key: {description: Whether the node has a signing key., type: bool}
 has_log: {description: Whether the data directory contains a log., type: bool}
 recovering_size: {description: "The log's size if the node is empty or recovering, and otherwise null.", type: int}
@@ -101,6 +102,7 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "status_text": unit["StatusText"],
         "has_firewall": host.path("/etc/systemd/system/replicad-firewall.service").exists(),
         "has_heartbeat": "Written by Ansible" in host.text("/etc/replicad-heartbeat/environment"),
+        "has_rules": "Written by Ansible" in host.text("/etc/replicad-rules/environment"),
         "has_key": host.path("/etc/replicad/node.key").exists(),
         "has_log": (directory / "log.db").exists(),
         "recovering_size": recovering_size(directory / "log.db"),

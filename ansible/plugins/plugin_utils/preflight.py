@@ -33,7 +33,7 @@ from ..module_utils.shapes import Json
 from . import erasure_key, fleet, import_checks, recovery
 from . import site_checks as rules
 from .imports import token_directory
-from .site import AUDITOR, HEARTBEAT, HEARTBEAT_TOKEN_FILE, Site, is_generated
+from .site import AUDITOR, HEARTBEAT, HEARTBEAT_TOKEN_FILE, RULES, RULES_TOKEN_FILE, Site, is_generated
 from .tls_keys import keys_in_use
 
 Rule = Callable[[Site], Iterable[str]]
@@ -68,7 +68,7 @@ class Policy:
 
     rejects: tuple[Rule, ...] = ()
     warns: tuple[Rule, ...] = ()
-    # Which of "operator", "archiver", AUDITOR, HEARTBEAT, "journals", "imports" and "id_key" it creates if missing.
+    # What it creates if missing: "operator", "archiver", AUDITOR, HEARTBEAT, RULES, "journals", "imports", "id_key".
     generates: tuple[str, ...] = ()
     # The hosts whose tokens and TLS keys must stop working, in case they come back.
     lost_hosts: Callable[[Site], list[str]] = lambda _: []
@@ -89,7 +89,7 @@ _DEPLOY = Policy(
         rules.blank_nodes,
     ),
     warns=(rules.unsigned_orders, recovery.unfinished_recovery),
-    generates=("operator", "archiver", HEARTBEAT, "journals", "imports", "id_key"),
+    generates=("operator", "archiver", HEARTBEAT, RULES, "journals", "imports", "id_key"),
     writes_config=True,
     enables_erasure=True,
     adds_nodes=True,
@@ -100,12 +100,12 @@ POLICIES = {
     "role": replace(
         _DEPLOY,
         rejects=(*_ROLLING, rules.changed_nodes, rules.blank_nodes),
-        generates=("operator", "archiver", HEARTBEAT, "id_key"),
+        generates=("operator", "archiver", HEARTBEAT, RULES, "id_key"),
         adds_nodes=False,
     ),
     "restore": Policy(
         (*_NODES, rules.unreachable_nodes, rules.surviving_log, rules.running_old_nodes, rules.undone_erasures),
-        generates=("operator", "archiver", HEARTBEAT, "imports"),
+        generates=("operator", "archiver", HEARTBEAT, RULES, "imports"),
         lost_hosts=_blank_nodes,
         writes_config=True,
     ),
@@ -119,7 +119,7 @@ POLICIES = {
             recovery.reused_tls_keys,
         ),
         warns=(rules.unsigned_orders, rules.irrevocable_key),
-        generates=("archiver", HEARTBEAT, "imports"),
+        generates=("archiver", HEARTBEAT, RULES, "imports"),
         lost_hosts=lambda site: site.unreplaced,
         writes_config=True,
     ),
@@ -133,7 +133,7 @@ POLICIES = {
     "remove_worker": Policy(
         (*_NODES, rules.wrong_log),
         warns=(rules.irrevocable_key,),
-        generates=("archiver", HEARTBEAT, "imports"),
+        generates=("archiver", HEARTBEAT, RULES, "imports"),
         lost_hosts=_lost_worker,
         writes_config=True,
     ),
@@ -310,8 +310,8 @@ def _lost_principals(site: Site, policy: Policy) -> set[str]:
     """Return the principals whose tokens were on a lost host, or on the former host of an import."""
     hosts = set(policy.lost_hosts(site))
     names = set(map(journal_name, hosts))
-    if hosts.intersection(site.nodes):  # any node may have sent heartbeats, because the inventory's order can change
-        names.add(HEARTBEAT)
+    if hosts.intersection(site.nodes):  # any node may have had these, because the inventory's order can change
+        names.update((HEARTBEAT, RULES))
     if hosts.intersection(site.group("archivers")):
         names.add("archiver")
     names.update(entry.principal for entry in site.imports if entry.host in hosts)
@@ -333,10 +333,11 @@ def _generate_secrets(site: Site, policy: Policy, principals: set[str], *, check
         changed |= fleet.create_token(
             site.token_files[name], prefix=prefix, replace=name in lost, check_mode=check_mode
         )
-    if policy.generates and HEARTBEAT not in site.token_files and not check_mode:
-        # This run revokes the token, so enabling heartbeats again must create a new one.
-        (site.directory / HEARTBEAT_TOKEN_FILE).unlink(missing_ok=True)
     if policy.generates and not check_mode:
+        # This run revokes the token of a disabled feature, so enabling it again must create a new one.
+        for name, file_name in ((HEARTBEAT, HEARTBEAT_TOKEN_FILE), (RULES, RULES_TOKEN_FILE)):
+            if name not in site.token_files:
+                (site.directory / file_name).unlink(missing_ok=True)
         # The same applies to a deleted import.
         for path in set(token_directory(site.directory).glob("*.token")) - set(site.token_files.values()):
             path.unlink()

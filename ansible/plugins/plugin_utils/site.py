@@ -21,6 +21,8 @@ from .tls_keys import TlsKeys, keys_in_use
 AUDITOR = "auditor-host"  # the principal of the auditor hosts; "auditor" is likely to be taken by a person
 HEARTBEAT = "heartbeat-timer"
 HEARTBEAT_TOKEN_FILE = "heartbeat.token"  # noqa: S105
+RULES = "rules-runner"
+RULES_TOKEN_FILE = "rules.token"  # noqa: S105
 
 
 @dataclass(frozen=True)
@@ -35,6 +37,7 @@ class Settings:
     former_nodes: list[Json] = field(default_factory=list)
     timestamp_urls: list[str] = field(default_factory=list)
     heartbeat_url: str = field(default="", repr=False)
+    rules: str = ""
     erasure: bool = False
     erasure_keys: list[str] = field(default_factory=list)
     revoked_erasure_keys: list[str] = field(default_factory=list)
@@ -232,6 +235,8 @@ class Site:
             files[AUDITOR] = self.directory / "auditor.token"
         if self.settings.heartbeat_url:
             files[HEARTBEAT] = self.directory / HEARTBEAT_TOKEN_FILE
+        if self.settings.rules:
+            files[RULES] = self.directory / RULES_TOKEN_FILE
         for host in self.group("journals"):
             files[journal_name(host)] = Path(journal_token_file(host, self.directory))
         for entry in self.imports:
@@ -293,4 +298,4 @@ class Site:
 def is_generated(principal: str) -> bool:
     """Return whether the playbooks generate the tokens of principals with this name."""
     prefixes = ("journal-", PRINCIPAL_PREFIX)
-    return principal in ("operator", "archiver", AUDITOR, HEARTBEAT) or principal.startswith(prefixes)
+    return principal in ("operator", "archiver", AUDITOR, HEARTBEAT, RULES) or principal.startswith(prefixes)

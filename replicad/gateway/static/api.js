@@ -260,11 +260,22 @@ export async function* getLines(path, query, signal, onOpen) {
   }
 }
 
-async function call(path, query, signal, bearer = token) {
+/** Post a JSON object. Throws Problem. */
+export async function post(path, object) {
+  try {
+    await call(path, {}, AbortSignal.timeout(COUNT_TIMEOUT_MS), token, JSON.stringify(object));
+  } catch (error) {
+    throw problemOf(error);
+  }
+}
+
+async function call(path, query, signal, bearer = token, body = null) {
   if (!bearer && !proxyUser) throw new Problem(0, "you have signed out");
   const search = new URLSearchParams(query).toString();
   const response = await fetch(search ? `${path}?${search}` : path, {
-    headers: bearer ? { Authorization: `Bearer ${bearer}` } : {},
+    method: body ? "POST" : "GET",
+    body,
+    headers: { ...(bearer && { Authorization: `Bearer ${bearer}` }), ...(body && { "Content-Type": "application/json" }) },
     credentials: isFramed ? "omit" : "same-origin",
     cache: "no-store",
     redirect: "error",

@@ -3,6 +3,7 @@
 // One loop handles both sign-in links and status polls, so that the token never changes during a poll. When the user
 // or their access changes, the page reloads to discard everything that was read.
 
+import { setAlertAccess, showAlerts } from "./alerts.js";
 import {
   Problem, clearEarlierVisit, currentToken, detectProxyUser, forgetQueries, get, getPrincipal, isWellFormedToken,
   markHistoryEntry, onUnauthorized, setToken, takeSavedSearch, usedLink,
@@ -225,6 +226,7 @@ function showPrincipal(newPrincipal) {
   const accessOf = ({ name, roles, streams }) => JSON.stringify([name, roles, streams]);
   if (principal && accessOf(principal) !== accessOf(newPrincipal)) return reloadWithSearch();
   principal = newPrincipal;
+  setAlertAccess(principal);
   setText($("identity"), proxyUser ? visible(`${proxyUser} as ${principal.name}`) : principalText(principal));
   $("identity").title = `Signed in: ${$("identity").textContent}`;
 }
@@ -277,7 +279,7 @@ function showBoard() {
   if (!needsRedraw) return;
   const hadForm = !$("sign-in").hidden;
   for (const id of ["sign-in", "suspended"]) $(id).hidden = true;
-  for (const id of ["tabs", "condition"]) $(id).hidden = isClusterHidden;
+  for (const id of ["tabs", "condition", "rules-menu"]) $(id).hidden = isClusterHidden;
   $("board").hidden = false;
   $("sign-out").hidden = isFramed;
   $("token").value = "";
@@ -294,6 +296,7 @@ function showState(state, isNewSearch) {
   if (isNewSearch) requestPrincipal(); // its access may have changed
   const allowed = isClusterHidden ? { ...state, tab: "" } : state;
   showTab(allowed);
+  showAlerts(allowed);
   showRecords(allowed, isNewSearch);
 }
 

@@ -18,7 +18,7 @@ export function currentState() {
   const valid = (name, pattern) => (pattern.test(text(name)) ? text(name) : "");
   const list = (name) => [...new Set(given.getAll(name))].filter(Boolean);
   return {
-    tab: valid("tab", /^cluster$/),
+    tab: valid("tab", /^(?:cluster|alerts)$/),
     q: text("q"),
     stream: list("stream").join(" "),
     system: text("system") === "true", // include system records

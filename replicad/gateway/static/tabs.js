@@ -7,8 +7,9 @@ const tabs = [...$("tabs").children];
 
 for (const tab of tabs) tab.addEventListener("click", () => goTo({ tab: tab.dataset.tab }));
 $("tabs").addEventListener("keydown", (event) => {
-  const other = tabs.find((tab) => tab !== event.target);
-  const next = { ArrowLeft: other, ArrowRight: other, Home: tabs[0], End: tabs.at(-1) }[event.key];
+  const index = tabs.indexOf(event.target);
+  const [previous, following] = [tabs.at(index - 1), tabs[(index + 1) % tabs.length]];
+  const next = { ArrowLeft: previous, ArrowRight: following, Home: tabs[0], End: tabs.at(-1) }[event.key];
   if (!next || event.altKey || event.metaKey) return;
   event.preventDefault();
   next.focus();

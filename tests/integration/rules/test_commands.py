@@ -11,16 +11,18 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import requests
 
 from replicad.client import AsyncClient
+from replicad.client.alert_log import STREAM, alert_log_of
 from replicad.dev import DevCluster
 from replicad.errors import ExitCode
 from replicad.rules import review
-from replicad.rules.alert_log import STREAM, AlertLog
 from replicad.rules.evaluation import Evaluation
 from replicad.rules.file import load_rules
 from tests.support.alerting import Watch
 from tests.support.commandline import CommandLine
+from tests.support.gateway import TOKEN, running_gateway
 from tests.support.programs import ROOT
 from tests.support.queries import checked_parse, event_with
 
@@ -49,8 +51,8 @@ async def test_alert_is_raised_acknowledged_and_proved(watch: Watch, cli: Comman
     assert cli.run("list", "--rule", "absent").code == ExitCode.NOT_FOUND
     assert "user=mira\\x1b[2J" in cli.run("alerts", "--rule", rule).out
     [alert] = cli.run("alerts", "--rule", rule, "--output=json").objects
-    assert cli.run("alerts", "ack", str(alert["alert"]), str(alert["record"]), "note").code == ExitCode.NOT_FOUND
-    assert cli.run("alerts", "ack", str(alert["alert"]), "INC-7").code == 0
+    assert cli.run("alerts", "ack", str(alert["offset"]), str(alert["record"]), "note").code == ExitCode.NOT_FOUND
+    assert cli.run("alerts", "ack", str(alert["offset"]), "INC-7").code == 0
     assert cli.run("alerts", "--rule", rule).out == ""
     assert cli.run("alerts", "--rule", rule, "--all", "--output=json").objects[0]["note"] == "INC-7"
 
@@ -60,6 +62,27 @@ async def test_alert_is_raised_acknowledged_and_proved(watch: Watch, cli: Comman
     (tmp_path / "evidence").write_text(cli.run("alerts", "report", "--output=evidence").out)
     (tmp_path / "policy").write_text(cli.run("policy").out)
     assert cli.run("verify-receipt", str(tmp_path / "evidence"), "--policy", str(tmp_path / "policy")).code == 0
+
+
+async def test_alerts_are_listed_and_acknowledged_over_http(watch: Watch, cluster: DevCluster, tmp_path: Path) -> None:
+    rule = f"{watch.name}-refund"
+    await watch.start(refund=REFUND)
+    await watch.post({"action": "refund", "user": "mira"}, {"action": "refund", "user": "bo"})
+    await watch.run()
+    with running_gateway(tmp_path, cluster.client_env()) as gateway, requests.Session() as http:
+        http.trust_env = False
+        http.headers["Authorization"] = f"Bearer {TOKEN}"
+        assert http.get(f"{gateway.url}/v1/rules").json()["rules"] == [{"name": rule, "stream": watch.name, **REFUND}]
+        page = http.get(f"{gateway.url}/v1/alerts", params={"rule": rule, "limit": "1"}).json()
+        [alert] = page["alerts"]
+        assert (alert["values"], page["has_more"]) == ({"user": "bo"}, True)
+        url = f"{gateway.url}/v1/alerts/acknowledge"
+        body = {"alerts": [alert["offset"]], "note": "done"}
+        assert http.post(url, data=json.dumps(body), headers={"Content-Type": "text/plain"}).status_code == 400
+        for wrong in ({"alerts": ["1"]}, {"alerts": []}, {"note": 7}, {"note": "\ud800"}):
+            assert http.post(url, json=body | wrong).status_code == 400
+        assert http.post(url, json=body).status_code == 200
+    assert [alert.values for alert in await watch.client.alerts(rule=rule)] == [{"user": "mira"}]
 
 
 async def test_pass_fails_while_a_destination_is_not_set(watch: Watch, cli: CommandLine) -> None:
@@ -74,22 +97,23 @@ async def test_report_counts_only_what_came_after_its_subject(watch: Watch, othe
     today = datetime.now(UTC).date()
     await watch.start(refund=REFUND, orders={"query": "action:order", "review": "daily"})
     [offset, _] = await watch.post({"action": "refund"}, {"action": "order"})
+    key = f"{watch.name}-refund/match/{offset}"
     for guess in range(offset + 20, offset + 40):
-        await other.post({"type": "acknowledgment", "alert": guess}, stream=STREAM)
+        await other.post({"type": "acknowledgment", "alert": guess, "key": key}, stream=STREAM)
     for payload in ({"type": "signature", "day": today}, {"type": "signature", "day": []}, "type=signature"):
         await other.post(payload, stream=STREAM)
     await watch.run()
-    log = await AlertLog.open(other)
-    [(entry, acknowledgment)] = (await review.alerts_with_acknowledgments(log, f"notify:={watch.name}")).values()
-    assert (entry.offset in range(offset + 20, offset + 40), acknowledgment) == (True, None)
-    rows = await review.report(log, today - timedelta(days=2), today + timedelta(days=9))
+    log = await alert_log_of(other)
+    [alert] = await other.alerts(rule=f"{watch.name}-refund")
+    assert (alert.offset in range(offset + 20, offset + 40), alert.key) == (True, key)
+    rows = await review.report(other, log, today - timedelta(days=2), today + timedelta(days=9))
     assert (len(rows), rows[0].evaluated, rows[-1].evaluated, rows[-1].signature) == (3, "no", "pending", None)
 
     tomorrow_ms = time.time_ns() // 10**6 + 86_400_000
-    own = await AlertLog.open(watch.client)
-    await review.summarize_days(own, load_rules(watch.path), now_ms=tomorrow_ms, lagging=[])
-    await review.acknowledge(log, [entry.offset], "done")
-    [row] = await review.report(log, today, today + timedelta(days=1))
+    own = await alert_log_of(watch.client)
+    await review.summarize_days(watch.client, own, load_rules(watch.path), now_ms=tomorrow_ms, lagging=[])
+    await other.acknowledge(alert.offset, note="done")
+    [row] = await review.report(other, log, today, today + timedelta(days=1))
     assert (row.evaluated, row.open, row.reviewed) == ("yes", rows[-1].open - 1, {f"{watch.name}-orders": 1})
 
 
@@ -164,10 +188,10 @@ async def test_starter_rule_fires_on_its_event_only(watch: Watch, name: str) -> 
     if rule.silent_s or rule.review:
         assert [checked_parse(rule.query).matches(event_with(event)) for event in SAMPLES[name]] == [True, False]
         return
-    log = await AlertLog.open(watch.client)
+    log = await alert_log_of(watch.client)
     for event, alerts in zip(SAMPLES[name][::-1], (0, 1), strict=True):
         posts = [watch.client.post(event, stream=watch.name) for _ in range((rule.above or 0) + 1)]
         offsets = [posted.offset for posted in await asyncio.gather(*posts)]
-        evaluation = Evaluation(replace(rule, stream=(watch.name,)), log, is_trial=True)
+        evaluation = Evaluation(replace(rule, stream=(watch.name,)), watch.client, log, is_trial=True)
         await evaluation.step(range(min(offsets), max(offsets) + 1))
         assert len(evaluation.alerts) == alerts

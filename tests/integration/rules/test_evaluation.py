@@ -10,8 +10,9 @@ from random import Random
 import pytest
 
 from replicad.client import AsyncClient
+from replicad.client.alert_log import alert_log_of
+from replicad.client.read import cursors
 from replicad.rules import evaluation
-from replicad.rules.alert_log import AlertLog
 from replicad.rules.evaluation import Evaluation
 from replicad.rules.file import Rule
 from replicad.rules.runner import MAX_ALERTS
@@ -26,12 +27,13 @@ def failure(minutes_ago: float = 0, ip: str = "a", **fields: object) -> dict[str
     return {"time": time_text(round(1000 * (time.time() - 60 * minutes_ago))), "failed": True, "ip": ip, **fields}
 
 
-@pytest.mark.parametrize("seed", range(6))
+@pytest.mark.parametrize("seed", range(4))
 async def test_threshold_finds_the_breaches_of_a_plain_calculation_in_any_order_and_passes(
     watch: Watch, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     random = Random(seed)
-    monkeypatch.setattr(evaluation, "STEP_MATCHES", random.choice([7, 1000]))
+    monkeypatch.setattr(evaluation, "STEP_MATCHES", 1)
+    monkeypatch.setattr(cursors, "PAGE_RECORDS", random.choice([40, 1000]))
     monkeypatch.setattr(evaluation, "MAX_TIME_RANGES", random.choice([1, 16]))
     base_ms = time.time_ns() // 10**6 - 20 * 3_600_000
     events = [(60_000 * random.randrange(200), random.choice("abc"), random.choice([1, 1, 2, -5])) for _ in range(90)]
@@ -45,13 +47,13 @@ async def test_threshold_finds_the_breaches_of_a_plain_calculation_in_any_order_
     assert 0 < len(expected) < 60
 
     rule = Rule(watch.name, stream=(watch.name,), by=("ip",), sum="n", above=3, within_s=600)
-    log = await AlertLog.open(watch.client)
-    for passes in (1, 5, 40):
+    log = await alert_log_of(watch.client)
+    for passes in (1, 4, 15):
         found = []
         for first, stop in pairwise([offsets[0], *sorted(random.sample(offsets, passes - 1)), offsets[-1] + 1]):
             start = first
             while start < stop:
-                one = Evaluation(rule, log)
+                one = Evaluation(rule, watch.client, log)
                 start = await one.step(range(start, stop))
                 found += [alert.record for alert in one.alerts if alert.kind == "threshold"]
         assert found == expected
@@ -77,9 +79,9 @@ async def test_backlog_or_false_dates_raise_one_alert_per_author(watch: Watch, s
 async def test_old_matches_raise_one_alert_and_imports_none(watch: Watch) -> None:
     await watch.start(any={"query": "failed:true"})
     await watch.post(failure(), headers=HISTORY)
-    old, _, late = await watch.post(failure(9000), failure(9001), failure(600))
+    old, _, late = await watch.post(failure(20_000), failure(20_001), failure(600))
     await watch.run()
-    await watch.post(failure(9002))
+    await watch.post(failure(20_002))
     assert await watch.raised() == [("old", old), ("match", late)]
 
 

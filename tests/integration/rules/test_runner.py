@@ -14,9 +14,12 @@ from aiosmtpd.controller import Controller
 from apprise.plugins.slack import NotifySlack
 
 from replicad.client import AsyncClient
+from replicad.client.alert_log import STREAM
+from replicad.client.alerts import STORED_FIELDS
+from replicad.client.nodes import Nodes
+from replicad.client.read import cursors
 from replicad.errors import CommandRejected, Unavailable
-from replicad.rules import evaluation, runner
-from replicad.rules.alert_log import STREAM
+from replicad.rules import evaluation, floods, runner
 from replicad.rules.file import load_rules
 from replicad.rules.runner import MAX_ALERTS, run_pass
 from tests.support.alerting import Watch
@@ -62,7 +65,7 @@ async def test_runner_can_be_killed_after_any_write(watch: Watch, monkeypatch: p
         offsets += await watch.post(*[attack()] * 4)
         is_finished = False
         with (
-            patch.object(watch.client, "post", dying(watch.client.post)),
+            patch.object(Nodes, "post", dying(Nodes.post)),
             patch.object(watch.client, "commit_consumer", dying(watch.client.commit_consumer)),
             suppress(Killed),
         ):
@@ -155,13 +158,34 @@ async def test_broken_rule_raises_an_alert_and_catches_up_without_holding_back_o
 
 
 async def test_slow_rule_catches_up_in_an_idle_log(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(runner, "PASS_S", 0)
-    monkeypatch.setattr(evaluation, "STEP_OFFSETS", 10)
-    await watch.start(any=ANY)
-    *_, last = await watch.post(*[{}] * 40, attack())
+    monkeypatch.setattr(runner, "READ_S", 0)
+    monkeypatch.setattr(cursors, "PAGE_RECORDS", 2)
+    await watch.start(guessing=ANY | {"above": 9, "within": "1h"})
+    *_, last = await watch.post(*[attack()] * 10)
     passes = [await watch.run() for _ in range(8)]
     assert (bool(passes[0].failures), bool(passes[-1].failures)) == (True, False)
-    assert await watch.raised() == [("failure", None), ("match", last)]
+    assert await watch.raised() == [("failure", None), ("threshold", last)]
+
+
+async def test_flood_delays_only_the_alerts_about_its_author(
+    watch: Watch, other: AsyncClient, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(floods, "MATCH_S", floods.MAX_COST_S / 20)
+    monkeypatch.setattr(runner, "_may_continue", lambda evaluation, _: bool(evaluation._others))
+    monkeypatch.setattr(evaluation, "STEP_MATCHES", 1)
+    monkeypatch.setattr(cursors, "PAGE_RECORDS", 10)
+    await watch.post(attack("known"), client=other)
+    await watch.start(guessing=ANY | {"by": ["user"], "above": 1, "within": "1h"}, new={"by": ["user"], "new": "1d"})
+    await watch.post(*[attack("noise")] * 40, attack("hidden"), attack("hidden"), client=other)
+    for user in ("mira", "bo"):
+        await watch.post(attack(user), attack(user), {"user": "known"})
+        assert (await watch.run()).failures
+        assert "".join(watch.receiver.messages).count(f"user={user}") == 2
+    assert "hidden" not in "".join(watch.receiver.messages)
+    while (await watch.run()).failures:
+        pass
+    sent = "".join(watch.receiver.messages)
+    assert [sent.count(f"user={user}") for user in ("noise", "hidden", "mira", "bo", "known")] == [2, 2, 2, 2, 0]
 
 
 async def test_idle_log_stays_quiet(watch: Watch) -> None:
@@ -183,7 +207,9 @@ async def test_other_writer_can_neither_forge_nor_suppress_an_alert(watch: Watch
     [record] = [record async for record in other.list(second, limit=1)]
     key = alert.key.replace(str(first), str(second))
     exact = alert._replace(key=key, record=second, since_ms=record.time_ms, until_ms=record.time_ms)
-    await other.post({"type": "alert", **exact._asdict()}, id=f"alert/{key}", stream=STREAM)
+    await other.post(
+        {"type": "alert"} | {name: getattr(exact, name) for name in STORED_FIELDS}, id=f"alert/{key}", stream=STREAM
+    )
     await other.post({"type": "delivery", "to": watch.name, "through": 10**9}, stream=STREAM)
     assert await watch.raised() == [("match", first), ("match", second)]
     assert len(watch.receiver.messages) == 2

@@ -723,6 +723,14 @@ def test_heartbeat_token_is_rotated_by_deploy_and_revoked_with_its_url(cluster: 
     assert len(cluster.install_tokens("deploy", heartbeat_url=url).revoked) == 2
 
 
+def test_token_of_the_rules_is_revoked_with_them(cluster: Cluster) -> None:
+    cluster.install_tokens("deploy", rules="rules.yaml")
+    token = (cluster.fleet / "rules.token").read_text()
+    assert len(cluster.install_tokens("deploy").revoked) == 1
+    cluster.install_tokens("deploy", rules="rules.yaml")
+    assert (cluster.fleet / "rules.token").read_text() != token
+
+
 def test_only_the_auditors_playbook_replaces_their_token(cluster: Cluster) -> None:
     cluster.groups["replicad_auditors"] = ["web"]
     cluster.install_tokens("auditors")

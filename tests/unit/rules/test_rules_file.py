@@ -33,7 +33,7 @@ def test_example_in_the_guide_is_valid_however_it_is_saved(tmp_path: Path) -> No
         ("{}", "query"),
         ("{query: 'a AND'}", "query"),
         ("{query: 'a) OR (b'}", "query"),
-        (f"{{query: {'a' * 3500}}}", "query"),
+        (f"{{query: {'a' * 3000}}}", "query"),
         ("{qeury: a}", "qeury"),
         ("{query: a, above: 5}", "within"),
         ("{query: a, above: 5, within: 10}", "within"),

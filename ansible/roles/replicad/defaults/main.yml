@@ -97,6 +97,11 @@ replicad_heartbeat_url: ""
 replicad_senders_heartbeat_url: ""
 replicad_heartbeat_gateways: {}
 
+# Rules and alerts.
+replicad_rules: ""
+replicad_rules_environment: {}
+replicad_rules_heartbeat_url: ""
+
 # Backups.
 replicad_backup_dir: "{{ inventory_dir }}/backups"
 replicad_backup_space: /var/tmp

@@ -463,6 +463,20 @@ argument_specs:
           An empty URL skips that gateway.
         type: dict
         default: {}
+      replicad_rules:
+        description: Path of a rules file on the controller, relative to the inventory. The first node runs it every minute.
+        type: str
+        default: ""
+      replicad_rules_environment:
+        description: >-
+          The secret Apprise URLs, by the variable names that the rules file lists. REPLICAD_HTTP overrides the address in
+          links to the web UI.
+        type: dict
+        default: {}
+      replicad_rules_heartbeat_url:
+        description: Secret URL to request after each pass in which all rules were evaluated and all alerts were sent.
+        type: str
+        default: ""
       replicad_backup_dir:
         description: Directory on the controller in which to store backups. Defaults to backups/ next to the inventory.
         type: path

@@ -19,6 +19,10 @@
   ansible.builtin.include_tasks: heartbeat_off.yml
   when: replicad_host.has_heartbeat
 
+- name: Remove the rules timer
+  ansible.builtin.include_tasks: rules_off.yml
+  when: replicad_host.has_rules
+
 - name: Remove the firewall rules
   ansible.builtin.include_tasks: firewall_off.yml
   when: replicad_host.has_firewall

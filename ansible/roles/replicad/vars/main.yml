@@ -90,6 +90,11 @@ _replicad_heartbeat_token_file: "{{ replicad_fleet_dir }}/heartbeat.token"
 _replicad_heartbeat_gateways: >-
   {{ groups | replicad.cluster.gateway_urls(hostvars, inventory_hostname) | combine(replicad_heartbeat_gateways) }}
 
+# One node runs the rules, because each runner would send its own notifications.
+_replicad_runs_rules: "{{ replicad_rules is truthy and inventory_hostname == replicad_peers[0].host }}"
+_replicad_rules_file: "{{ [inventory_dir, replicad_rules | expanduser] | path_join }}"
+_replicad_rules_token_file: "{{ replicad_fleet_dir }}/rules.token"
+
 # The gateways' ID key, which is empty if the cluster does not have one.
 _replicad_id_key_file: "{{ replicad_fleet_dir }}/id.key"
 _replicad_id_key: "{{ lookup('ansible.builtin.file', _replicad_id_key_file) | trim if _replicad_id_key_file is exists else '' }}"

@@ -256,6 +256,16 @@ def gateway_cases(stage: Stage) -> dict[str, HttpCase]:
         "/v1/receipts": HttpCase(_EITHER, [Request(f"/v1/receipts?offset={offset}") for offset in stage.offsets]),
         "/v1/checkpoint": HttpCase(_READER, [Request(f"/v1/checkpoint?old_size={stage.start}")]),
         "/v1/status": HttpCase(_READER, [Request("/v1/status")]),
+        "/v1/alerts": HttpCase(_NOBODY, [Request("/v1/alerts")]),
+        "/v1/rules": HttpCase(_NOBODY, [Request("/v1/rules")]),
+        "/v1/alerts/acknowledge": HttpCase(
+            _NOBODY,
+            [
+                Request(
+                    "/v1/alerts/acknowledge", "POST", b'{"alerts":[1],"note":"a"}', {"Content-Type": "application/json"}
+                )
+            ],
+        ),
         "/metrics": HttpCase(_NOBODY, [Request("/metrics")]),
     }
 
