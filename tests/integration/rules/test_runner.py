@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import email.policy
+import shutil
 from contextlib import suppress
 from itertools import count
+from pathlib import Path
 from typing import Any
 from unittest.mock import patch
 
@@ -22,8 +24,11 @@ from replicad.errors import CommandRejected, Unavailable
 from replicad.rules import evaluation, floods, runner
 from replicad.rules.file import load_rules
 from replicad.rules.runner import MAX_ALERTS, run_pass
-from tests.support.alerting import Watch
+from tests.support.alerting import Watch, running_receiver
+from tests.support.commandline import CommandLine
+from tests.support.nodes import PATIENT, TOKEN, running_cluster
 from tests.support.ports import free_ports
+from tests.support.waiting import PATIENCE_S
 
 ANY = {"query": "attack:true", "show": ["user"]}
 HOSTILE = "<!channel> <https://evil.example|click> <b>@here</b>\r\nBcc: eve"
@@ -215,3 +220,23 @@ async def test_other_writer_can_neither_forge_nor_suppress_an_alert(watch: Watch
     assert len(watch.receiver.messages) == 2
     with pytest.raises(CommandRejected, match="owner"):
         await run_pass(other, load_rules(watch.path), {})
+
+
+async def test_alert_that_a_restore_has_lost_is_raised_again(tmp_path: Path) -> None:
+    with running_receiver() as receiver, running_cluster(tmp_path / "dev", nodes=1, settings=PATIENT) as cluster:
+        node = cluster.master
+        cli = CommandLine.of(cluster)
+        async with AsyncClient(node.address, token=TOKEN, timeout_s=PATIENCE_S) as client:
+            watch = Watch(client, tmp_path, receiver)
+            watch.write(any=ANY)
+            await watch.run()
+            [offset] = await watch.post(attack())
+            cli.succeeds("backup", str(tmp_path / "backup"), "--config", str(node.config_file))
+            assert await watch.raised() == [("match", offset)]
+            cluster.stop()
+            shutil.rmtree(node.data_dir)
+            cli.succeeds("restore", str(tmp_path / "backup"), "--config", str(node.config_file))
+            cluster.start()
+            assert await watch.alerts() == []
+            assert await watch.raised() == [("match", offset)]
+    assert len(receiver.messages) == 2
