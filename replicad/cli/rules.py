@@ -21,6 +21,7 @@ from replicad.cli.options import (
     Session,
     common_options,
     epilog,
+    output_option,
     period,
     timeout_option,
     timestamp,
@@ -30,6 +31,7 @@ from replicad.client import AsyncClient
 from replicad.client.alert_log import AlertLog, alert_log_of
 from replicad.client.alerts import sentence_of
 from replicad.errors import BadRequest, ExitCode, Forbidden, ReplicadError
+from replicad.files import is_dir
 from replicad.query.hints import HintCode
 from replicad.rules.evaluation import IS_HISTORY, filters_of
 from replicad.rules.file import Rule, load_rules
@@ -75,10 +77,12 @@ Examples:
   replicad-cli rules starter >rules.yaml"""
     ),
 )
+@output_option
 @click.pass_obj
 def starter(session: Session) -> None:
     """Print a rules file for SSH, sudo, accounts, CloudTrail, Kubernetes and replicad."""
-    Output(session).write(files("replicad.rules").joinpath("starter.yaml").read_text())
+    text = files("replicad.rules").joinpath("starter.yaml").read_text()
+    Output(session).show(text.rstrip(), yaml.safe_load(text))
 
 
 @command.command(
@@ -90,8 +94,9 @@ Examples:
   replicad-cli rules convert --stream cloudtrail sigma/aws >aws.yaml"""
     ),
 )
-@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(exists=True, path_type=Path))
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(path_type=Path))
 @click.option("--stream", default="", metavar="NAME", help="The stream of the rules' log source.  [default: all]")
+@output_option
 @click.pass_obj
 def convert(session: Session, *, paths: tuple[Path, ...], stream: str) -> None:
     """Print a rules file for Sigma rules, which requires the `sigma` extra.
@@ -104,14 +109,14 @@ def convert(session: Session, *, paths: tuple[Path, ...], stream: str) -> None:
     rules: dict[str, object] = {}
     left_out = 0
     for path in paths:
-        for file in sorted([*path.rglob("*.yml"), *path.rglob("*.yaml")]) if path.is_dir() else [path]:
+        for file in sorted([*path.rglob("*.yml"), *path.rglob("*.yaml")]) if is_dir(path) else [path]:
             try:
                 rules |= converted(file, stream=stream, taken=rules)
             except NotConvertible as exc:
                 output.warn(f"left out {file}: {exc}")
                 left_out += 1
     if rules:
-        output.write(yaml.safe_dump({"rules": rules}, sort_keys=False, width=math.inf))
+        output.show(yaml.safe_dump({"rules": rules}, sort_keys=False, width=math.inf).rstrip(), {"rules": rules})
     if left_out or not rules:
         summary = f"converted {count_text(len(rules), 'rule')}, and left out {count_text(left_out, 'file')}"
         raise Failure(summary, exit_code=ExitCode.CONFIG, remedy="check the paths, or write those rules by hand")

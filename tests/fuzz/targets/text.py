@@ -31,6 +31,7 @@ from replicad.query.addresses import parse_address, parse_network
 from replicad.query.conditions import leaves_of
 from replicad.query.text import pattern_test
 from replicad.query.times import YEAR_10000_MS
+from replicad.rules.file import load_rules
 from replicad.security import fernet_keys, signing_key, tokens_file
 from replicad.security.id_key import load_id_key
 from replicad.text.units import parse_period, period_text
@@ -212,6 +213,25 @@ def config_file(data: bytes) -> None:
         raise
     assert plan(loaded, loaded).config == loaded
     assert loaded.this_node in loaded.nodes
+
+
+def rules_file(data: bytes) -> None:
+    """Check a rules file like :func:`config_file`, and check that its definitions can be recorded."""
+    path = scratch() / "rules.yaml"
+    path.write_bytes(data)
+    try:
+        loaded = load_rules(path)
+    except ConfigError as exc:
+        _check_faults(exc.faults)
+        raise
+    assert json.loads(json.dumps(loaded.definitions)) == loaded.definitions
+
+
+def _rules() -> list[bytes]:
+    return [
+        b"notify: [A]\nrules:\n  a: {query: 'b:c', stream: d, by: [e], sum: f, above: 2, within: 10m, quiet: 1h}\n",
+        b"rules:\n  a: {by: b, new: 30d, show: [c]}\n  d: {silent: 2h, severity: info}\n  e: {query: f, review: daily}\n",
+    ]
 
 
 def _check_faults(faults: list[str]) -> None:
@@ -423,6 +443,7 @@ TARGETS = (
         ("config.file.load_config", "text.units.parse_size", "text.units.parse_duration"),
         _configs,
     ),
+    Target("text.rules_file", rules_file, (ConfigError,), ("rules.file.load_rules",), _rules),
     Target(
         "text.tokens_file",
         tokens_files,

@@ -67,9 +67,11 @@ def test_every_command_has_examples_and_the_common_options(name: str, capsys: py
     text = help_of(name, capsys)
     assert "Examples:" in text
     assert f"    replicad-cli {name}" in text
-    more_formats = {"list": "|csv|evidence", "tail": "|csv", "count": "|csv", "fields": "|csv"}
+    more_formats = dict.fromkeys(("tail", "count", "fields"), "|csv")
+    more_formats |= dict.fromkeys(("list", "alerts report"), "|csv|evidence")
     assert f"--output [text|json{more_formats.get(name, '')}]" in text
     offline = name.split(maxsplit=1)[0] in OFFLINE and name != "quarantine resubmit"
+    offline |= name in ("rules starter", "rules convert")
     assert ("--address HOST:PORT" in text) is not (offline or name == "import")  # which uses a gateway
 
 
