@@ -20,6 +20,7 @@ from typing import Any, NamedTuple, Self
 
 from replicad.client.alerts import STORED_FIELDS, Alert, Kind
 from replicad.client.cursor import Range
+from replicad.client.hints import Explanation
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.nodes import Nodes
 from replicad.client.payloads import json_bytes
@@ -100,13 +101,15 @@ class AlertLog:
     Attributes:
         runners: The principals whose records count as the runner's.
         time_fields: Those from which the nodes take event times.
+        query_version: Identifies their rules for matching.
     """
 
-    def __init__(self, nodes: Nodes, token: str | None, runners: Iterable[str], time_fields: Sequence[str]) -> None:
+    def __init__(self, nodes: Nodes, token: str | None, runners: Iterable[str], explanation: Explanation) -> None:
         self.nodes = nodes
         self._token = token
         self.runners = frozenset(runners)
-        self.time_fields = time_fields
+        self.time_fields = time_fields_with(explanation.event_time_fields)
+        self.query_version = explanation.query_version
 
     @classmethod
     async def open(cls, nodes: Nodes, *, token: str | None = None) -> Self:
@@ -118,7 +121,7 @@ class AlertLog:
         request.skip_hints = True
         counts = await count_all(request, partial(nodes.search, rpcs.COUNT, token=token))
         runners = [owner for row in counts.rows for owner in row.values if owner] or [RUNNER]
-        return cls(nodes, token, runners, time_fields_with(counts.explanation.event_time_fields))
+        return cls(nodes, token, runners, counts.explanation)
 
     async def _pages(self, read_range: Range) -> AsyncGenerator[list[Record], None]:
         cursor = cursor_for(read_range, may_bulk_read=False)

@@ -27,8 +27,10 @@ from replicad.client.read.cursors import Search
 from replicad.client.streams import filter_of
 from replicad.log.record import HISTORY_HEADER
 from replicad.query.event import EVENT_TIME, Event
+from replicad.query.filters import Filter
 from replicad.query.times import EPOCH
 from replicad.rules.file import MAX_TIME_RANGES, Rule
+from replicad.rules.newest import NO_NEWEST, Newest
 from replicad.rules.windows import Windows
 from replicad.text.json_text import time_text
 from replicad.text.units import DAY_S
@@ -74,6 +76,12 @@ def filters_of(rule: Rule, condition: str = f"NOT {IS_HISTORY}") -> dict[str, An
     """Return the filters for a rule's records. By default, these exclude one-time imports."""
     query = f"NOT @stream:={STREAM} {condition}"
     return {"query": f"{query} ({rule.query})" if rule.query else query, "stream": rule.stream or False}
+
+
+def step_filter(rule: Rule, condition: str = "") -> Filter:
+    """Return the filter for the records that can raise a rule's alerts, including the undecided ones."""
+    filters: Any = filters_of(rule, f"NOT {IS_HISTORY} {condition}") | {"include_undecided": True}
+    return filter_of(filters, default_stream="")
 
 
 def _shortened(group: Group) -> Group:
@@ -137,21 +145,28 @@ class Evaluation:
         self._summarized: list[range] = []  # the offsets that recorded MORE alerts stand for
         self._raised_ms = defaultdict[tuple[str, object], list[int]](list)  # arrival times, by kind and subject
 
-    async def step(self, offsets: range, *, deadline: float = math.inf) -> int:
+    async def step(self, offsets: range, *, deadline: float = math.inf, newest: Newest = NO_NEWEST) -> int:
         """Evaluate a prefix of the offsets, and return where it ends. ``deadline`` is in monotonic time."""
         rule = self.rule
-        filters: Any = filters_of(rule, f"NOT {IS_HISTORY} {self._others}") | {"include_undecided": True}
-        match_filter = filter_of(filters, default_stream="")
-        cursor = Search(Range(offsets.start, "confirmed", match_filter, min_offset=offsets[-1], end=offsets.stop))
         matches: list[Match] = []
         undecided: list[Match] = []
-        async with aclosing(self._log.nodes.read(cursor)) as pages:
-            async for records in pages:
-                for record in records:
-                    (undecided if record.undecided else matches).append(self._match_of(record))
-                if len(matches) + len(undecided) >= STEP_MATCHES or time.monotonic() >= deadline:
-                    offsets = range(offsets.start, min(cursor.next_offset, offsets.stop))
-                    break
+
+        def add(records: Iterable[Record]) -> None:
+            for record in records:
+                (undecided if record.undecided else matches).append(self._match_of(record))
+
+        known = newest.offsets if rule.name in newest.matches else range(offsets.stop, offsets.stop)
+        if offsets.start < known.start:
+            match_filter = step_filter(rule, self._others)
+            cursor = Search(Range(offsets.start, "confirmed", match_filter, end=known.start))
+            async with aclosing(self._log.nodes.read(cursor)) as pages:
+                async for records in pages:
+                    add(records)
+                    is_enough = len(matches) + len(undecided) >= STEP_MATCHES or time.monotonic() >= deadline
+                    if is_enough and cursor.next_offset < known.start:
+                        offsets = range(offsets.start, cursor.next_offset)
+                        break
+        add(record for record in newest.matches.get(rule.name, ()) if record.offset in offsets)
         if matches:
             await self._recall(since_ms=matches[0].arrival_ms)
             if rule.above is not None:
@@ -325,13 +340,13 @@ class Evaluation:
         ranges = _ranges_around([match.event_ms for match in matches if not match.is_misdated], within_ms)
         periods = [f"@event_time:[{time_text(first)} TO {time_text(last)}]" for first, last in ranges]
         condition = f"NOT {IS_HISTORY} {self._others} ({' OR '.join([f'@time:>={time_text(since_ms)}', *periods])})"
+        # Without this bound, the search would slow down as the log grows.
+        arrived_ms = min([since_ms, *(first - AHEAD_MS for first, _ in ranges)])
         records = self._client.list(
             before_offset=before_offset,
             newest_first=True,
             limit=MAX_EARLIER_MATCHES,
-            since=moment(
-                min([since_ms, *(first - AHEAD_MS for first, _ in ranges)])
-            ),  # so that the search does not slow down as the log grows
+            since=moment(arrived_ms),
             **filters_of(self.rule, condition),
         )
         return [self._match_of(record) async for record in records][::-1]

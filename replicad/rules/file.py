@@ -27,6 +27,7 @@ UNDECIDED = "undecided"  # the name under which records are reported that no rul
 
 _NAME = re.compile(rf"[a-z0-9][a-z0-9._-]{{0,{NAME_CHARS - 1}}}")
 _VARIABLE = re.compile(r"[A-Za-z_]\w{0,63}", re.ASCII)
+_SHORT_QUERY_CHARS = 400
 _LONGEST_ADDITION = " OR ".join(
     ["@event_time:[2027-01-01T00:00:00.000Z TO 2027-01-01T00:00:00.000Z]"] * (MAX_TIME_RANGES + 8)
 )
@@ -50,7 +51,8 @@ class _Query(Text):
         except BadRequest as exc:
             raise BadValue(exc.message, "try the query with `replicad-cli list`") from exc
         try:
-            parse_query(f"(({_LONGEST_ADDITION}) ({query}))")
+            if len(query) > _SHORT_QUERY_CHARS:  # parsing the addition takes 10 ms
+                parse_query(f"(({_LONGEST_ADDITION}) ({query}))")
         except BadRequest as exc:
             raise BadValue("the query leaves no room for the runner's conditions", "split the rule") from exc
         return query

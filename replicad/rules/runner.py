@@ -28,9 +28,10 @@ from replicad.errors import (
     ServiceError,
     Unavailable,
 )
-from replicad.rules.evaluation import Evaluation, Match, alert_of, moment
+from replicad.rules.evaluation import Evaluation, Match, alert_of, moment, step_filter
 from replicad.rules.file import UNDECIDED, Rule, RulesFile
 from replicad.rules.floods import flooders_in
+from replicad.rules.newest import NO_NEWEST, match_newest
 from replicad.rules.notify import deliver
 from replicad.rules.position import flooders_of, note_of, start_of
 from replicad.rules.review import summarize_days
@@ -139,6 +140,7 @@ class _Pass:
         self._environment = environment
         self._end = consumer.commit_size
         self._slots = asyncio.Semaphore(CONCURRENT_RULES)
+        self._newest = NO_NEWEST
         self._lagging: dict[str, int] = {}
         self._undecided: dict[int, Match] = {}
 
@@ -163,6 +165,10 @@ class _Pass:
             await self._fail(Rule(name, notify=self._file.notify), reason, start_of(name, self._consumer))
         # Those that are furthest behind go first, so that each gets its turn.
         rules = sorted(self._file.rules, key=lambda rule: start_of(rule.name, self._consumer))
+        filters = {rule.name: step_filter(rule) for rule in rules if not (rule.silent_s or rule.review)}
+        with suppress(ServiceError):  # the rules will report it
+            new = range(self._consumer.position, self._end)
+            self._newest = await match_newest(self._client, self._log, filters, new)
         flooders = await self._flooders(rules)
         if flooders:
             deadline = time.monotonic() + READ_S
@@ -196,9 +202,10 @@ class _Pass:
         position = self._consumer.position
         is_behind = any(start_of(rule.name, self._consumer) < position for rule in rules)
         known = flooders_of(self._consumer) if is_behind else []
+        unread = range(position, self._newest.offsets.start if self._newest.offsets else self._end)
         try:
-            return await flooders_in(self._log.nodes, range(position, self._end), known=known)
-        except ServiceError:  # the rules will report it
+            return await flooders_in(self._log.nodes, unread, known=known)
+        except ServiceError:
             return set(known)
 
     async def _run_without(self, flooders: set[str], rule: Rule, deadline: float) -> None:
@@ -246,7 +253,7 @@ class _Pass:
 
     async def _step(self, evaluation: Evaluation, start: int, deadline: float) -> int:
         try:
-            return await evaluation.step(range(start, self._end), deadline=deadline)
+            return await evaluation.step(range(start, self._end), deadline=deadline, newest=self._newest)
         except OffsetExpired as exc:
             if exc.offset is None or exc.offset <= start:
                 raise
@@ -270,17 +277,17 @@ class _Pass:
             last = max(rest, key=lambda alert: alert.record or 0)
             offsets = {"record": first.record, "last_record": last.record}
             times = {"since_ms": first.since_ms, "until_ms": last.until_ms}
-            more = alert_of(evaluation.rule, Kind.MORE, first.record, total=len(rest), **offsets, **times)
-            earlier = await self._put(more)
-            if earlier and earlier.alert.last_record != more.last_record:
-                # Its alert covers other records, so this pass must not commit. The next one takes it into account.
-                raise Unavailable("another runner is evaluating the same records; try again")
+            more = alert_of(evaluation.rule, Kind.MORE, "", total=len(rest), **offsets, **times)
+            # With that key, it conflicts with a runner that records the same alerts one by one.
+            await self._put(more._replace(key=first.key))
 
-    async def _put(self, alert: Alert) -> Entry | None:
+    async def _put(self, alert: Alert) -> None:
         earlier = await self._log.put(Type.ALERT, alert.key, {name: getattr(alert, name) for name in STORED_FIELDS})
         if earlier is None:
             self.result.alerts.append(alert)
-        return earlier
+        elif earlier.alert.last_record != alert.last_record:
+            # Its alert covers other records, so this pass must not commit. The next one takes it into account.
+            raise Unavailable("another runner is evaluating the same records; try again")
 
     async def _commit(self, note: str) -> None:
         consumer = await self._client.commit_consumer(CONSUMER, self._end, version=self._consumer.version, note=note)

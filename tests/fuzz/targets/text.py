@@ -230,7 +230,8 @@ def rules_file(data: bytes) -> None:
 def _rules() -> list[bytes]:
     return [
         b"notify: [A]\nrules:\n  a: {query: 'b:c', stream: d, by: [e], sum: f, above: 2, within: 10m, quiet: 1h}\n",
-        b"rules:\n  a: {by: b, new: 30d, show: [c]}\n  d: {silent: 2h, severity: info}\n  e: {query: f, review: daily}\n",
+        b"rules:\n  a: {by: b, new: 30d, show: [c]}\n  d: {silent: 2h, severity: info}\n",
+        b"rules: {a: {query: b, review: daily}}",
     ]
 
 

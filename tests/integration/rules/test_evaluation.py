@@ -12,7 +12,7 @@ import pytest
 from replicad.client import AsyncClient
 from replicad.client.alert_log import alert_log_of
 from replicad.client.read import cursors
-from replicad.rules import evaluation
+from replicad.rules import evaluation, newest
 from replicad.rules.evaluation import Evaluation
 from replicad.rules.file import Rule
 from replicad.rules.runner import MAX_ALERTS
@@ -23,11 +23,16 @@ GUESSING = {"query": "failed:true", "by": ["ip"], "above": 2, "within": "10m"}
 HISTORY = {"import.history": "true"}
 
 
+@pytest.fixture(autouse=True, params=[1, 1000], ids=["by the nodes", "by the runner"])
+def _newest_records(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(newest, "MAX_RECORDS", request.param)
+
+
 def failure(minutes_ago: float = 0, ip: str = "a", **fields: object) -> dict[str, object]:
     return {"time": time_text(round(1000 * (time.time() - 60 * minutes_ago))), "failed": True, "ip": ip, **fields}
 
 
-@pytest.mark.parametrize("seed", range(4))
+@pytest.mark.parametrize("seed", range(2))
 async def test_threshold_finds_the_breaches_of_a_plain_calculation_in_any_order_and_passes(
     watch: Watch, seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -124,7 +129,8 @@ async def test_window_with_too_many_records_is_reported(watch: Watch, monkeypatc
     assert await watch.raised() == [("flood", hidden)]
 
 
-async def test_padded_event_is_reported_once_for_all_rules(watch: Watch) -> None:
+async def test_padded_event_is_reported_once_for_all_rules(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(evaluation, "AUTHOR_QUIET_MS", 0)  # the cluster is shared
     await watch.start(one={"query": "failed:true"}, two={"query": "user:root"})
     [padded] = await watch.post('{"a":' * 200 + '{"failed": true}' + "}" * 200)
     assert await watch.raised() == [("undecided", padded)]

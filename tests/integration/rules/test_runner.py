@@ -21,7 +21,7 @@ from replicad.client.alerts import STORED_FIELDS
 from replicad.client.nodes import Nodes
 from replicad.client.read import cursors
 from replicad.errors import CommandRejected, Unavailable
-from replicad.rules import evaluation, floods, runner
+from replicad.rules import evaluation, floods, newest, runner
 from replicad.rules.file import load_rules
 from replicad.rules.runner import MAX_ALERTS, run_pass
 from tests.support.alerting import Watch, running_receiver
@@ -164,6 +164,7 @@ async def test_broken_rule_raises_an_alert_and_catches_up_without_holding_back_o
 
 async def test_slow_rule_catches_up_in_an_idle_log(watch: Watch, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(runner, "READ_S", 0)
+    monkeypatch.setattr(newest, "MAX_RECORDS", 1)
     monkeypatch.setattr(cursors, "PAGE_RECORDS", 2)
     await watch.start(guessing=ANY | {"above": 9, "within": "1h"})
     *_, last = await watch.post(*[attack()] * 10)
@@ -175,6 +176,7 @@ async def test_slow_rule_catches_up_in_an_idle_log(watch: Watch, monkeypatch: py
 async def test_flood_delays_only_the_alerts_about_its_author(
     watch: Watch, other: AsyncClient, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr(newest, "MAX_RECORDS", 2)
     monkeypatch.setattr(floods, "MATCH_S", floods.MAX_COST_S / 20)
     monkeypatch.setattr(runner, "_may_continue", lambda evaluation, _: bool(evaluation._others))
     monkeypatch.setattr(evaluation, "STEP_MATCHES", 1)
@@ -240,3 +242,34 @@ async def test_alert_that_a_restore_has_lost_is_raised_again(tmp_path: Path) -> 
             assert await watch.alerts() == []
             assert await watch.raised() == [("match", offset)]
     assert len(receiver.messages) == 2
+
+
+@pytest.mark.parametrize("summary_is_first", [True, False])
+async def test_summary_of_one_runner_never_overlaps_the_alerts_of_another(
+    watch: Watch, monkeypatch: pytest.MonkeyPatch, summary_is_first: bool
+) -> None:
+    await watch.start(any=ANY)
+    offsets = await watch.post(*[attack()] * 4)
+    limits = [1, 4] if summary_is_first else [4, 1]
+    record = runner._Pass._record
+
+    async def overtaken(self: Any, found: Any) -> None:
+        monkeypatch.setattr(runner._Pass, "_record", record)
+        monkeypatch.setattr(runner, "MAX_ALERTS", limits[0])
+        await watch.run()
+        monkeypatch.setattr(runner, "MAX_ALERTS", limits[1])
+        await record(self, found)
+
+    monkeypatch.setattr(runner._Pass, "_record", overtaken)
+    with pytest.raises(Unavailable):
+        await watch.run()
+    await watch.raised()
+    assert await covered(watch, offsets) == offsets
+
+
+async def test_erasure_has_no_value_to_remove_from_the_records_of_the_runner(watch: Watch) -> None:
+    await watch.start(any=ANY | {"by": ["user"], "quiet": "1h"}, new={"by": ["user"], "new": "1d"})
+    await watch.post(attack("forget-me"))
+    assert len(await watch.raised()) == 2
+    holders = [record async for record in watch.client.list(query="forget-me", stream=False, include_system=True)]
+    assert [record.stream for record in holders] == [watch.name]
