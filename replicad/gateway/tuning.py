@@ -41,7 +41,7 @@ class GatewayTuning:
     streams: int = 256
     #: Maximum open event streams per token.
     token_streams: int = 64
-    #: Concurrent count, field and event order queries per token; others wait. The SSH alerts need four.
+    #: Concurrent count, field and event order queries per token; others wait.
     token_counts: int = 4
     #: Concurrent evidence exports per token. Each holds two copies of a page and runs up to 32 RPCs at once.
     token_exports: int = 2

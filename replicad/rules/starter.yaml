@@ -16,9 +16,19 @@ rules:
     within: 10m
     quiet: 1h
   ssh-guessing-network:
-    description: One network keeps failing to log in.
-    query: '@program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) source.network:*'
+    description: One IPv4 network keeps failing to log in.
+    query: >-
+      @program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort)
+      source.network:* NOT source.site:*
     by: [source.network, event.action]
+    sum: event.count
+    above: 50
+    within: 10m
+    quiet: 1h
+  ssh-guessing-site:
+    description: One IPv6 /48 keeps failing to log in.
+    query: '@program:sshd ((event.action:ssh_login event.outcome:failure) OR event.action:ssh_abort) source.site:*'
+    by: [source.site, event.action]
     sum: event.count
     above: 50
     within: 10m

@@ -26,8 +26,30 @@
             == [{'targets': ['log-1.example.org:9469', '[2001:db8::2]:9500']},
                 {'targets': ['log-1.example.org:8443'], 'labels': {'component': 'gateway'}}]
           - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.token') is search('of-prometheus')
-          - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/prod.count.token') is search('for-counts')
           - verify_config.stdout is search('security-rules.yml')
-          - (snippet | from_yaml).scrape_configs[1].params.by == ['source.ip', 'event.action']
-          - (snippet | from_yaml).scrape_configs[3].params.by == ['user.name', 'event.action']
+        quiet: true
+
+    - name: Check that a user of the SSH alerts in Prometheus keeps them
+      block:
+        - name: Install other rules
+          ansible.builtin.copy:
+            content: "groups: []"
+            dest: "{{ replicad_prometheus_dir }}/security-rules.yml"
+            mode: "0644"
+
+        - name: Run the role with a token for counts
+          ansible.builtin.include_role:
+            name: replicad.cluster.replicad_prometheus
+          vars:
+            replicad_prometheus_count_token: rpcd_the-token-for-counts-0123456789
+      rescue:
+        - name: Keep the error
+          ansible.builtin.set_fact:
+            verify_error: "{{ ansible_failed_result.msg }}"
+
+    - name: Check the error and the rules
+      ansible.builtin.assert:
+        that:
+          - verify_error is search('Set replicad_rules')
+          - lookup('ansible.builtin.file', replicad_prometheus_dir ~ '/security-rules.yml') | from_yaml == dict(groups=[])
         quiet: true

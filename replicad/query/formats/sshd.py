@@ -13,12 +13,12 @@ from __future__ import annotations
 import re
 from typing import NamedTuple
 
-from replicad.query.addresses import has_address, network_of
+from replicad.query.addresses import has_address, network_of, site_of
 from replicad.query.formats.parsed import Parsed, fields_from, source_fields
 
 SSHD = "sshd"
 EVENT_COUNT = "event.count"
-COMPUTED_FIELDS = ("event.action", "event.outcome", EVENT_COUNT, "source.network", "ssh.invalid_user")
+COMPUTED_FIELDS = ("event.action", "event.outcome", EVENT_COUNT, "source.network", "source.site", "ssh.invalid_user")
 
 _TRUNCATED_CHARS = 500  # sshd cuts messages at this length, which could remove the real peer
 
@@ -161,6 +161,7 @@ def parse_sshd(text: str, *, repetitions: str = "1") -> Parsed:
     if message.outcome == "failure" or message.action == "ssh_abort":  # for the password guessing alerts
         values[EVENT_COUNT] = repetitions
         values["source.network"] = host and network_of(host)
+        values["source.site"] = host and site_of(host)
     parsed.standard |= source_fields(host) | fields_from(values)
     parsed.is_complete &= host is not None and "\n" not in text
     return parsed

@@ -644,7 +644,7 @@ def test_only_an_import_can_hide_failed_logins_from_the_shipped_jobs(site: Site)
     assert all(response.ok for response in responses)
     assert site.post("/v1/batch", line, label="import.history=true").status_code == 400
     jobs = yaml.safe_load((ROOT / "packaging/monitoring/prometheus-count-scrape.yml").read_text())["scrape_configs"]
-    assert [site.count(job["params"]["q"][0]) for job in jobs] == [len(responses)] * 4
+    assert [site.count(job["params"]["q"][0]) for job in jobs] == [len(responses)]
 
 
 class _Rotating:

@@ -25,8 +25,6 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway
 from tests.support.programs import ROOT
 from tests.support.queries import checked_parse, event_with
-from tests.support.results import all_posted_async
-from tests.third_party.recipes.test_security_alerts import SCENARIOS
 
 REFUND = {"query": "action:refund", "show": ["user"]}
 STARTER = {rule.name: rule for rule in load_rules(ROOT / "replicad/rules/starter.yaml").rules}
@@ -138,6 +136,7 @@ KUBERNETES = {"auditID": "1", "verb": "create", "user": {"username": "mira"}, "r
 SAMPLES: dict[str, tuple[Any, Any]] = {
     "ssh-guessing": (FAILED, FAILED.replace(b"sshd", b"app")),
     "ssh-guessing-network": (FAILED, ACCEPTED),
+    "ssh-guessing-site": (FAILED.replace(b"192.0.2.7", b"2001:db8::7"), FAILED),
     "ssh-guessing-account": (FAILED, FAILED.replace(b"mira", b"invalid user hunter2")),
     "ssh-failures": (FAILED, ACCEPTED),
     "ssh-new-address": (ACCEPTED, FAILED),
@@ -197,26 +196,3 @@ async def test_starter_rule_fires_on_its_event_only(watch: Watch, name: str) -> 
         evaluation = Evaluation(replace(rule, stream=(watch.name,)), watch.client, log, is_trial=True)
         await evaluation.step(range(min(offsets), max(offsets) + 1))
         assert len(evaluation.alerts) == alerts
-
-
-SSH_RULES = {
-    "ReplicadSshBruteForce": "ssh-guessing",
-    "ReplicadSshNetworkBruteForce": "ssh-guessing-network",
-    "ReplicadSshAccountBruteForce": "ssh-guessing-account",
-    "ReplicadSshFailuresHigh": "ssh-failures",
-}
-
-
-# The network rule groups IPv6 addresses by /64, whereas Prometheus adds those up to a /48.
-@pytest.mark.parametrize("name", sorted(SCENARIOS.keys() - {"ipv6-48"}))
-async def test_starter_rules_see_through_forged_lines_and_counts(watch: Watch, name: str) -> None:
-    lines, expected = SCENARIOS[name]
-    dated = [text.replace("Mar 14 09:30:00", f"{datetime.now(UTC):%FT%TZ}") for text in lines]
-    offsets = [posted.offset for posted in await all_posted_async(watch.client.post_many(dated, stream=watch.name))]
-    log = await alert_log_of(watch.client)
-    fired = set()
-    for rule in SSH_RULES.values():
-        evaluation = Evaluation(replace(STARTER[rule], stream=(watch.name,)), watch.client, log, is_trial=True)
-        await evaluation.step(range(offsets[0], offsets[-1] + 1))
-        fired |= {alert.rule for alert in evaluation.alerts}
-    assert fired == {SSH_RULES[alert] for alert, _ in expected if alert in SSH_RULES}

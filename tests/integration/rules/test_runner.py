@@ -233,11 +233,11 @@ async def test_alert_that_a_restore_has_lost_is_raised_again(tmp_path: Path) -> 
             watch.write(any=ANY)
             await watch.run()
             [offset] = await watch.post(attack())
-            cli.succeeds("backup", str(tmp_path / "backup"), "--config", str(node.config_file))
+            cli.succeeds("backup", "--out", str(tmp_path / "backup"), "--config", str(node.config_file))
             assert await watch.raised() == [("match", offset)]
             cluster.stop()
             shutil.rmtree(node.data_dir)
-            cli.succeeds("restore", str(tmp_path / "backup"), "--config", str(node.config_file))
+            cli.succeeds("restore", str(tmp_path / "backup"), "--yes", "--config", str(node.config_file))
             cluster.start()
             assert await watch.alerts() == []
             assert await watch.raised() == [("match", offset)]

@@ -1,4 +1,4 @@
-"""Test the shipped SSH scrapes on a real cluster whose index is flooded through every ingestion path."""
+"""Test concurrent scrapes of the example job on a real cluster whose index is flooded through every ingestion path."""
 
 from __future__ import annotations
 
@@ -40,7 +40,7 @@ def test_scrapes_count_the_honest_host_and_name_the_flooders(tmp_path: Path) -> 
     for stream in ("hosts", "shop"):
         tokens[stream] = add_token(tokens_file, stream, Role.READER)
         set_streams(tokens_file, tokens[stream], stream)
-    jobs = yaml.safe_load(COUNT_SCRAPE.read_text())["scrape_configs"]
+    jobs = yaml.safe_load(COUNT_SCRAPE.read_text())["scrape_configs"] * 4
     with ExitStack() as stack:
         settings = {"tokens_file": str(tokens_file)}
         cluster = stack.enter_context(running_cluster(tmp_path / "cluster", nodes=2, settings=settings))
@@ -75,7 +75,7 @@ def test_scrapes_count_the_honest_host_and_name_the_flooders(tmp_path: Path) -> 
 
         with ThreadPoolExecutor(len(jobs)) as pool:
             results = list(pool.map(scrape, jobs))
-        assert results[0].get('count_group_value{second_value="ssh_login",value="192.0.2.66"}') == 50, results[0]
+        assert results[0].get('count_group_records{second_value="ssh_login",value="192.0.2.66"}') == 50, results[0]
         for samples in results:
             assert (samples["count_records"], samples["count_incomplete"]) == (50, 1)
             skipped = {name.split('"')[1] for name in samples if name.startswith("count_skipped_author")}

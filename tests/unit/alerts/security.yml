@@ -69,8 +69,8 @@ tests:
   - name: a count job is not a cluster, and fails only with its last gateway
     interval: 1m
     input_series:
-      - {series: 'up{job="replicad-ssh",instance="a",component="count"}', values: 0x20}
-      - {series: 'up{job="replicad-ssh",instance="b",component="count"}', values: 1x10 0x10}
+      - {series: 'up{job="replicad-failures",instance="a",component="count"}', values: 0x20}
+      - {series: 'up{job="replicad-failures",instance="b",component="count"}', values: 1x10 0x10}
     promql_expr_test:
       - eval_time: 14m
         expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -105,76 +105,3 @@ tests:
       - eval_time: 70m
         expr: count by (alertname) (ALERTS{alertstate="firing"})
         exp_samples: [{labels: '{alertname="ReplicadSenderSilent"}', value: 1}]
-
-  - name: brute force is detected when grouping fails, but not inferred from a total that has groups
-    interval: 1m
-    input_series:
-      - {series: 'replicad_count_records{job="replicad-ssh",query="ssh"}', values: 90x20}
-      - {series: 'replicad_count_group_records{job="replicad-ssh",query="ssh",value="192.0.2.1"}', values: 9x10 stale}
-    promql_expr_test:
-      - eval_time: 10m
-        expr: count by (alertname) (ALERTS{alertstate="firing"})
-        exp_samples: []
-      - eval_time: 18m
-        expr: count by (alertname) (ALERTS{alertstate="firing"})
-        exp_samples: [{labels: '{alertname="ReplicadSshBruteForce"}', value: 1}]
-
-  - name: the count token loses access to the sshd logs
-    interval: 1m
-    input_series:
-      - {series: 'replicad_count_records{job="replicad-ssh",query="ssh"}', values: 0x60}
-      - {series: 'replicad_count_records{job="replicad-ssh-logs",query="ssh-logs"}', values: 3x30 0x30}
-    promql_expr_test:
-      - eval_time: 30m
-        expr: count by (alertname) (ALERTS{alertstate="firing"})
-        exp_samples: []
-      - eval_time: 40m
-        expr: count by (alertname) (ALERTS{alertstate="firing"})
-        exp_samples: [{labels: '{alertname="ReplicadSshLogsMissing"}', value: 1}]
-
-  - name: one of two clusters has outdated scrape jobs, which still detect a single address
-    interval: 1m
-    input_series:
-      - {series: 'up{job="a-ssh",component="count",query="ssh"}', values: 1x20}
-      - {series: 'up{job="a-ssh-networks",component="count",query="ssh-networks"}', values: 1x20}
-      - {series: 'up{job="a-ssh-accounts",component="count",query="ssh-accounts"}', values: 1x20}
-      - {series: 'up{job="b-ssh",component="count",query="ssh"}', values: _x10 1x10}
-      - {series: 'replicad_count_group_records{job="b-ssh",query="ssh",value="192.0.2.1"}', values: _x10 21x10}
-    promql_expr_test:
-      - eval_time: 9m
-        expr: ALERTS
-        exp_samples: []
-      - eval_time: 18m
-        expr: count by (alertname) (ALERTS{alertstate="firing"})
-        exp_samples:
-          - {labels: '{alertname="ReplicadSshJobsMissing"}', value: 1}
-          - {labels: '{alertname="ReplicadSshBruteForce"}', value: 1}
-
-  - name: IPv6 networks add up within a /48, but gateways and actions do not
-    interval: 1m
-    input_series:
-      - {series: 'replicad_count_group_value{job="n",query="ssh-networks",value="2001:db8::/64"}', values: 26x5}
-      - {series: 'replicad_count_group_value{job="n",query="ssh-networks",value="2001:db8:0:1::/64"}', values: 26x5}
-      - {series: 'replicad_count_group_value{job="n",query="ssh-networks",value="2001:db8:a::/64"}', values: 26x5}
-      - {series: 'replicad_count_group_value{job="n",query="ssh-networks",value="2001:db8:a:1::/64"}', values: 26x5}
-      - {series: 'replicad_count_group_value{job="n",query="ssh-networks",value="2001:db8:b::/64"}', values: 50x5}
-      - {series: 'replicad_count_group_value{job="n",query="ssh-networks",value="2001:db8:b::/64",instance="b"}', values: 50x5}
-      - {series: 'replicad_count_group_value{job="n",query="ssh-networks",value="2001:db8:b::/64",second_value="b"}', values: 50x5}
-    promql_expr_test:
-      - eval_time: 4m
-        expr: count by (network) (ALERTS{alertstate="firing"})
-        exp_samples:
-          - {labels: '{network="2001:db8::/48"}', value: 1}
-          - {labels: '{network="2001:db8:a::/48"}', value: 1}
-
-  - name: networks and accounts fall back to their totals when grouping fails
-    interval: 1m
-    input_series:
-      - {series: 'replicad_count_value{job="n",query="ssh-networks"}', values: 51x5}
-      - {series: 'replicad_count_value{job="a",query="ssh-accounts"}', values: 51x5}
-    promql_expr_test:
-      - eval_time: 4m
-        expr: count by (alertname) (ALERTS{alertstate="firing"})
-        exp_samples:
-          - {labels: '{alertname="ReplicadSshNetworkBruteForce"}', value: 1}
-          - {labels: '{alertname="ReplicadSshAccountBruteForce"}', value: 1}

@@ -50,7 +50,6 @@ def test_every_alert_is_seen_firing_in_a_test() -> None:
         "ReplicadAuditorSilent",
         "ReplicadArchiveCheckFailed",
         "ReplicadArchiveCheckSilent",
-        "ReplicadSshJobsMissing",
     )
     assert {*re.findall(r"Replicad\w+", " ".join(faults + days + delivered)), *simulated} == set(ALERTS)
     for name in simulated:

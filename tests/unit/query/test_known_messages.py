@@ -175,7 +175,8 @@ def test_forwarded_audit_records(separator: str) -> None:
     [
         (f"{SSHD}message repeated 5 times: [ {FAILED}]", "event.count:5"),
         (SSHD + FAILED.replace(IP, "2001:db8:0:1:2::7"), 'source.network:="2001:db8:0:1::/64"'),
-        (SSHD + FAILED.replace(IP, f"::ffff:{IP}"), 'source.network:="192.0.2.0/24"'),
+        (SSHD + FAILED.replace(IP, "2001:db8:a:1:2::7"), 'source.site:="2001:db8:a::/48"'),
+        (SSHD + FAILED.replace(IP, f"::ffff:{IP}"), 'source.network:="192.0.2.0/24" NOT source.site:*'),
         (f"{SSHD}srclimit_penalise: ipv4: new {IP}/32 active penalty of 90 seconds for crash", f"source.ip:{IP}"),
         (f"{SSHD}Server listening on :: port 22.", "NOT source:*"),
         (f'{T} h audit[7]: EXECVE argc=2 a0="cat" a1=612062', 'type:EXECVE a1:"a b"'),

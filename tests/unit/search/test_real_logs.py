@@ -10,7 +10,6 @@ from decimal import Decimal
 from pathlib import Path
 
 import pytest
-import yaml
 
 from replicad.admin.erasure import Terms
 from replicad.client.cursor import Range
@@ -24,7 +23,6 @@ from replicad.query.parser import parse_query
 from replicad.search.index.splits import IndexLimits
 from replicad.v1 import log_pb2 as pb
 from replicad.wire.public import ReadRequest
-from tests.support.prometheus import COUNT_SCRAPE
 from tests.support.queries import NOON_MS
 from tests.support.searching import SearchedLog
 from tests.support.sources import HEC, HEC_RAW, OTLP_JSON, entries_of
@@ -257,7 +255,7 @@ def test_rotated_files_are_listed_as_they_happened(log: SearchedLog) -> None:
     assert [days[offset] for offset in log.timeline(Timeline(Range(0, newest_first=True, limit=2)))] == [21, 20]
 
 
-def test_index_and_scan_agree_on_stated_zones_and_on_the_ssh_jobs(tmp_path: Path) -> None:
+def test_index_and_scan_agree_on_stated_zones_and_on_forged_counts(tmp_path: Path) -> None:
     line = "Mar 14 23:30:00 web-1 sshd[7]: Failed password for root from 192.0.2.7 port 4022 ssh2"
     zones = ("America/New_York", "+01:00", "Mars/Olympus")
     forged = [json.dumps({"message": line, "event.count": count}) for count in (-9, [1, -9], f"-{'0' * 999}9", "x")]
@@ -268,13 +266,8 @@ def test_index_and_scan_agree_on_stated_zones_and_on_the_ssh_jobs(tmp_path: Path
         for scan in (False, True):
             assert log.search(Filter.of(query="@event_time:2025-03-15"), scan=scan) == [0]
             assert log.search(Filter.of(query="@undated:true"), range(3), scan=scan) == [2]
-            for job in yaml.safe_load(COUNT_SCRAPE.read_text())["scrape_configs"]:
-                params = job["params"]
-                if "sum" in params:
-                    counts = log.counts(
-                        Filter.of(query=params["q"][0]), by=params["by"], sum=params["sum"][0], scan=scan
-                    )
-                    assert counts.total_sum == 3
+            failures = Filter.of(query="event.outcome:failure NOT event.count:<0")
+            assert log.counts(failures, by=["source.ip"], sum="event.count", scan=scan).total_sum == 3
 
 
 @pytest.mark.parametrize(

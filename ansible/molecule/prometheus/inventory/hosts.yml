@@ -31,4 +31,3 @@ all:
           replicad_prometheus_group: "{{ lookup('ansible.builtin.pipe', 'id --group') }}"
           replicad_prometheus_service: ""
           replicad_prometheus_security_alerts: true
-          replicad_prometheus_count_token: rpcd_the-token-for-counts-0123456789

@@ -7,7 +7,6 @@ replicad_prometheus_token: >-
   {{ _replicad_prometheus_cluster.replicad_tokens | default([]) | selectattr('roles', 'eq', ['monitor'])
      | selectattr('token', 'defined') | map(attribute='token') | last | default('') }}
 replicad_prometheus_security_alerts: false
-replicad_prometheus_count_token: ""
 
 # Pipelining cuts the SSH operations per task from three to one. It is set here so that no ansible.cfg is required.
 ansible_pipelining: true # noqa: var-naming[no-role-prefix]

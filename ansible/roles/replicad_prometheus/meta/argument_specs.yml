@@ -23,13 +23,6 @@ argument_specs:
         type: str
         no_log: true
       replicad_prometheus_security_alerts:
-        description: Whether to install the security alerts. The SSH alerts also require replicad_prometheus_count_token.
+        description: Whether to install the security alerts.
         type: bool
         default: false
-      replicad_prometheus_count_token:
-        description: >-
-          Reader token for counting SSH failures through the gateways, preferably limited to the streams that contain sshd
-          logs. The client addresses in those logs are copied into Prometheus.
-        type: str
-        default: ""
-        no_log: true

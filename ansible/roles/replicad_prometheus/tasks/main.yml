@@ -17,17 +17,6 @@
       Prometheus has no token. Add an entry with a token and only the monitor role to replicad_tokens, then run
       replicad.cluster.deploy. If the entry contains only a hash, set replicad_prometheus_token
 
-- name: Check the requirements of the SSH alerts
-  ansible.builtin.assert:
-    that:
-      - replicad_prometheus_security_alerts | bool
-      - groups | replicad.cluster.gateways(hostvars) | length > 0
-    quiet: true
-    fail_msg: >-
-      replicad_prometheus_count_token requires replicad_prometheus_security_alerts and a gateway that listens on the network
-      with a certificate from the cluster CA. For other gateways, unset the token and add the scrape jobs manually
-  when: replicad_prometheus_count_token | length > 0
-
 - name: Create the directory
   ansible.builtin.file:
     path: "{{ replicad_prometheus_dir }}"
@@ -70,6 +59,14 @@
     mode: "0644"
   notify: Reload Prometheus
 
+- name: Check that nobody relies on SSH alerts in Prometheus
+  ansible.builtin.assert:
+    that: replicad_prometheus_count_token | default('') is falsy
+    quiet: true
+    fail_msg: >-
+      The SSH alerts are now starter rules, so those in Prometheus have been left as they are. Set replicad_rules and run
+      replicad.cluster.deploy. Once the rules run, remove replicad_prometheus_count_token and the SSH jobs in prometheus.yml
+
 - name: Install the security alerting rules
   ansible.builtin.copy:
     src: prometheus-security-rules.yml
@@ -77,15 +74,6 @@
     mode: "0644"
   when: replicad_prometheus_security_alerts | bool
   notify: Reload Prometheus
-
-- name: Write the token for counts
-  ansible.builtin.copy:
-    content: "{{ replicad_prometheus_count_token }}\n"
-    dest: "{{ _replicad_prometheus_prefix }}.count.token"
-    group: "{{ replicad_prometheus_group }}"
-    mode: "0640"
-  when: replicad_prometheus_count_token | length > 0
-  no_log: true
 
 - name: Write the prometheus.yml snippet
   ansible.builtin.template:

@@ -8,4 +8,3 @@ _replicad_prometheus_fleet_dir: >-
 _replicad_prometheus_nodes: "{{ groups | replicad.cluster.peers(hostvars, _replicad_prometheus_fleet_dir) }}"
 # Path prefix for per-cluster files. The alerting rules are shared by all clusters.
 _replicad_prometheus_prefix: "{{ replicad_prometheus_dir }}/{{ _replicad_prometheus_name }}"
-_replicad_prometheus_count_jobs: "{{ (lookup('ansible.builtin.file', 'prometheus-count-scrape.yml') | from_yaml).scrape_configs }}"

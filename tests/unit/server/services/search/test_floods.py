@@ -34,7 +34,8 @@ from tests.support.prometheus import COUNT_SCRAPE
 from tests.support.scraping import samples_in
 from tests.support.searching import SearchedLog
 
-JOBS = yaml.safe_load(COUNT_SCRAPE.read_text())["scrape_configs"]
+[JOB] = yaml.safe_load(COUNT_SCRAPE.read_text())["scrape_configs"]
+SUM = {"q": [f"{JOB['params']['q'][0]} NOT event.count:<0"], "sum": ["event.count"], "since": []}
 GUESS = "Mar 14 09:30:00 web sshd[7]: Failed password for root from 192.0.2.66 port 1 ssh2"
 GUESSES = 'count_group_value{second_value="ssh_login",value="192.0.2.66"}'
 
@@ -60,8 +61,8 @@ def forged(fields: dict[str, object]) -> str:
 
 
 async def scrape(call: skip_costly.CountCall, *, within_s: float = 600) -> dict[str, float]:
-    """Scrape the shipped job that counts by address."""
-    query = urlencode(JOBS[0]["params"] | {"since": []}, doseq=True)
+    """Scrape the example job with a sum."""
+    query = urlencode(JOB["params"] | SUM, doseq=True)
     options = count_options(make_mocked_request("GET", f"/v1/count?{query}"))
     text = await count_metrics(call, options, deadline=asyncio.get_running_loop().time() + within_s)
     return dict(samples_in(text.decode()))
@@ -87,8 +88,7 @@ async def test_alerts_and_searches_work_while_an_upgrade_rebuilds_the_index(log:
     assert log.index.paths()
 
 
-def test_all_shipped_jobs_skip_costly_authors_and_json_counts_cannot() -> None:
-    assert all(job["params"]["skip_costly"] == ["true"] for job in JOBS)
+def test_json_counts_cannot_skip_costly_authors() -> None:
     with pytest.raises(BadRequest, match="format=prometheus"):
         count_options(make_mocked_request("GET", "/v1/count?skip_costly=true"))
 

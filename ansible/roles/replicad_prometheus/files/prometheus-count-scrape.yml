@@ -1,1 +1,0 @@
-../../../../packaging/monitoring/prometheus-count-scrape.yml
