@@ -94,7 +94,7 @@ Examples:
   replicad-cli rules convert --stream cloudtrail sigma/aws >aws.yaml"""
     ),
 )
-@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(path_type=Path))
+@click.argument("paths", metavar="PATH...", nargs=-1, required=True, type=click.Path(readable=False, path_type=Path))
 @click.option("--stream", default="", metavar="NAME", help="The stream of the rules' log source.  [default: all]")
 @output_option
 @click.pass_obj

@@ -128,6 +128,18 @@ def test_records_are_indexed_and_searched_in_the_containers(cluster: Cluster) ->
     assert [row["problems"] for row in rows()] == [[]] * len(NODES)
 
 
+def test_the_operator_service_runs_the_rules(cluster: Cluster) -> None:
+    cli = "docker compose exec -T operator replicad-cli"
+    cluster.sh(documented("compose.override.yaml"))
+    try:
+        eventually_true(lambda: "rules" in cluster.sh(f"{cli} consumers"), what="the first pass")
+        cluster.sh(f"{cli} post \"$(date -Is) web-1 sshd[7]: Accepted password for root from 192.0.2.7 port 1 ssh2\"")
+        cluster.sh("docker compose restart operator")  # instead of waiting for the next pass
+        eventually_true(lambda: "ssh-root-password" in cluster.sh(f"{cli} alerts"), what="the alert")
+    finally:
+        cluster.sh("rm compose.override.yaml; docker compose up --detach operator")
+
+
 def test_the_archiver_runs_from_its_image(cluster: Cluster) -> None:
     cluster.sh(f"docker load <{ROOT}/dist/replicad-archive-{__version__}-image.tar.gz")
     cluster.sh(
