@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from collections.abc import Mapping, Sequence
 from contextlib import aclosing
-from typing import NamedTuple
+from typing import NamedTuple, cast
 
 from replicad.client import AsyncClient, Record
 from replicad.client.alert_log import AlertLog
@@ -76,6 +76,7 @@ async def match_newest(client: AsyncClient, log: AlertLog, filters: Mapping[str,
                     if time.monotonic() > give_up_at:
                         return NO_NEWEST
                     for event in events.matching(tuple(required_parts(maybe))):
-                        if usable[name].streams.includes_id(event.record.id):
-                            matches[name].append(event.record._replace(undecided=not sure.matches(event)))
+                        record = cast("Record", event.record)
+                        if usable[name].streams.includes_id(record.id):
+                            matches[name].append(record._replace(undecided=not sure.matches(event)))
     return Newest(offsets, matches)
