@@ -10,6 +10,7 @@ from typing import TypeVar
 import click
 
 from replicad.cli.connect import DEFAULT_TIMEOUT, run_with_client
+from replicad.cli.errors import Failure
 from replicad.cli.options import (
     FORMATS,
     CommandGroup,
@@ -24,6 +25,7 @@ from replicad.cli.output import Output
 from replicad.client import AsyncClient
 from replicad.client.alert_log import STREAM, AlertLog, Entry, Type, alert_log_of
 from replicad.client.alerts import alert_json, sentence_of
+from replicad.errors import NotFound
 from replicad.rules import review
 from replicad.rules.review import Day
 from replicad.text.csv_text import csv_head, csv_line
@@ -56,9 +58,8 @@ def _minute(time_ms: int) -> str:
     return f"{time_text(time_ms)[:16]}Z"
 
 
-def _signature_fields(entry: Entry | None) -> dict[str, str | None]:
-    values = (entry.author, time_text(entry.time_ms), entry.note) if entry else (None, None, None)
-    return dict(zip(("signed_by", "signed_at", "note"), values, strict=True))
+def _signature_fields(entry: Entry) -> dict[str, str]:
+    return {"signed_by": entry.author, "signed_at": time_text(entry.time_ms), "note": entry.note}
 
 
 @click.group(
@@ -111,8 +112,10 @@ def command(
             "WHAT",
         ]
         output.table(titles, rows)
-        if not rows and await log.newest(Type.RULES):
-            output.hint("there are no such alerts" if includes_all else "there are no open alerts")
+        if not rows and rule and rule not in await log.rules():
+            output.note(f"no rule named {rule!r} is in force")
+        elif not rows and await log.newest(Type.RULES):
+            output.hint("there are no such alerts" if includes_all or rule or since else "there are no open alerts")
         elif not rows:
             output.note(
                 f"no rules have been run by {' or '.join(sorted(log.runners))}; see `replicad-cli rules --help`"
@@ -139,7 +142,10 @@ def acknowledge(session: Session, *, alerts: tuple[int, ...], note: str, timeout
     """Record under your name that alerts have been dealt with."""
     if note.isdecimal():
         raise click.UsageError("the last argument must be a note; add one that says what was found or done")
-    run_with_client(session, lambda client: client.acknowledge(*alerts, note=note), timeout_s=timeout_s)
+    try:
+        run_with_client(session, lambda client: client.acknowledge(*alerts, note=note), timeout_s=timeout_s)
+    except NotFound as exc:
+        raise Failure(exc.message, exit_code=exc.exit_code, remedy="replicad-cli alerts --all") from exc
     Output(session).show_completed(f"acknowledged {count_text(len(alerts), 'alert')}", {"acknowledged": alerts})
 
 
@@ -171,15 +177,15 @@ def sign(session: Session, *, signed: date, note: str, timeout_s: float) -> None
 
 def _day_fields(row: Day) -> dict[str, object]:
     counts = {"day": row.day.isoformat(), "evaluated": row.evaluated, "alerts": row.alerts, "open": row.open}
-    return {**counts, **_signature_fields(row.signature), "reviewed": row.reviewed}
+    return {**counts, "signatures": list(map(_signature_fields, row.signatures)), "reviewed": row.reviewed}
 
 
 @command.command(
     "report",
     epilog=epilog(
         """\
-JSON fields: day, evaluated, alerts, open, signed_by, signed_at, note,
-  reviewed.
+JSON fields: day, evaluated, alerts, open, signatures (signed_by,
+  signed_at, note), reviewed.
 Evidence output has every record of the alert stream from --since on,
   because acknowledgments and signatures come after their day.""",
         """\
@@ -210,7 +216,8 @@ def report(session: Session, *, first: date, stop: date | None, timeout_s: float
         output.as_utf8()
         output.write(csv_head(["day", "evaluated", "alerts", "open", "signed_by", "signed_at", "note", *reviewed]))
         for row in rows:
-            signature = _signature_fields(row.signature).values()
+            columns = zip(*(_signature_fields(entry).values() for entry in row.signatures), strict=True)
+            signature = ["; ".join(column) for column in columns] or [""] * 3
             counts = map(row.reviewed.get, reviewed)
             output.write(csv_line([row.day.isoformat(), row.evaluated, row.alerts, row.open, *signature, *counts]))
         return
@@ -219,6 +226,7 @@ def report(session: Session, *, first: date, stop: date | None, timeout_s: float
 
 
 def _day_cells(row: Day, reviewed: list[str]) -> list[str]:
-    signed = [escape_text(row.signature.author), _minute(row.signature.time_ms)] if row.signature else ["-", "-"]
+    authors = ", ".join(escape_text(entry.author) for entry in row.signatures)
+    signed = [authors or "-", ", ".join(_minute(entry.time_ms) for entry in row.signatures) or "-"]
     counts = [str(row.reviewed.get(name, "-")) for name in reviewed]
     return [row.day.isoformat(), row.evaluated, str(row.alerts), str(row.open), *signed, *counts]

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import math
 import os
+import sys
 import time
 from datetime import datetime
 from importlib.resources import files
@@ -28,10 +29,12 @@ from replicad.cli.options import (
 )
 from replicad.cli.output import Output
 from replicad.client import AsyncClient
-from replicad.client.alert_log import AlertLog, alert_log_of
+from replicad.client.alert_log import CONSUMER, AlertLog, alert_log_of
 from replicad.client.alerts import sentence_of
 from replicad.errors import BadRequest, ExitCode, Forbidden, ReplicadError
 from replicad.files import is_dir
+from replicad.log.record import HISTORY_HEADER
+from replicad.net import heartbeat
 from replicad.query.hints import HintCode
 from replicad.rules.evaluation import IS_HISTORY, filters_of
 from replicad.rules.file import Rule, load_rules
@@ -188,7 +191,7 @@ async def _show_trial(rule: Rule, client: AsyncClient, log: AlertLog, output: Ou
     fields = {"rule": rule.name, "matches": counts.total, "alerts": len(alerts), "examples": examples}
     output.show("\n".join(lines), fields)
     output.flush()
-    notes = [hint.text for hint in counts.explanation.hints if hint.code in _HINTS]
+    notes = [hint.text for hint in counts.explanation.hints if hint.code in _HINTS and HISTORY_HEADER not in hint.text]
     if counts.total:
         recent = await client.fields(since=since, **filters_of(rule))
         known = {field.name for field in recent.fields}
@@ -198,6 +201,13 @@ async def _show_trial(rule: Rule, client: AsyncClient, log: AlertLog, output: Ou
         notes = [f"{count_text(imported, 'record')} from one-time imports match, but these never raise alerts"]
     for note in notes[:2]:
         output.warn(f"{rule.name}: {note}")
+
+
+async def _send_heartbeat() -> None:
+    if os.environ.get(heartbeat.URL_VARIABLE):
+        # As under systemd, a process of its own limits the time and reports errors.
+        process = await asyncio.create_subprocess_exec(sys.executable, "-P", "-m", heartbeat.__name__)
+        await process.wait()
 
 
 @command.command(
@@ -220,7 +230,13 @@ Examples:
     show_default=True,
     help="Where the very first pass starts.",
 )
-@click.option("--every", "every_s", type=period, metavar="PERIOD", help="Keep making passes, even after failures.")
+@click.option(
+    "--every",
+    "every_s",
+    type=period,
+    metavar="PERIOD",
+    help="Keep making passes, and request REPLICAD_HEARTBEAT_URL after each successful one.",
+)
 @_timeout_option
 @common_options
 @click.pass_obj
@@ -237,6 +253,8 @@ def run(session: Session, *, path: Path, first_place: str, every_s: float | None
         result = await run_pass(client, file, os.environ, first_place=first_place)
         if result.is_first and first_place == "end":
             output.note("this was the first pass; the next one evaluates the records that arrive from now on")
+        elif not result.is_first and first_place != "end" and not every_s:
+            output.warn(f"--from has no effect after the first pass; use `replicad-cli consumers reset {CONSUMER}`")
         for alert in result.alerts:  # without values, because the output may be posted to the log and match again
             fields = {name: getattr(alert, name) for name in ("key", "rule", "kind", "severity", "record")}
             output.show(f"raised {alert.severity} alert {alert.key}", fields)
@@ -260,6 +278,8 @@ def run(session: Session, *, path: Path, first_place: str, every_s: float | None
                     await make_pass(client)
                 except (Failure, ReplicadError, OSError) as exc:
                     output.warn(f"the pass failed: {(expected_failure(exc) or unexpected_failure(exc)).message}")
+                else:
+                    await _send_heartbeat()
                 await asyncio.sleep(next_at - time.monotonic())
 
     if every_s:

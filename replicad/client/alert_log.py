@@ -2,7 +2,7 @@
 
 Any writer that is not stream-limited can post to the stream. So a rule, an alert, a delivery or a summary counts only
 if its author has owned the runner's consumer, which takes an admin. An acknowledgment or a signature counts under
-whoever has posted it.
+whoever has posted it. The former must repeat the alert's nonce, so that a token that cannot read closes no alert.
 
 This module loads the parsers, which is slow, so the client imports it on first use.
 """
@@ -31,9 +31,10 @@ from replicad.errors import BadRequest, Erased, IdConflict, NotFound, OffsetExpi
 from replicad.log.limits import MAX_INT64
 from replicad.log.position import CONSUMER_HEADER
 from replicad.log.streams import SYSTEM_STREAM, id_in_stream
-from replicad.query.canonical import in_quotes
+from replicad.query.canonical import in_quotes, quote_field
 from replicad.query.event import Event, time_fields_with
 from replicad.query.filters import Filter
+from replicad.text.json_text import time_text
 from replicad.v1 import log_pb2 as pb
 from replicad.wire import rpcs
 from replicad.wire.v1.log_pb2 import PrincipalRequest
@@ -87,6 +88,20 @@ def groups_of(event: Event, by: Sequence[str]) -> list[tuple[str | None, ...]]:
     """Return the combinations of values, in an order that is the same in every process."""
     groups = islice(event.combinations(by), 64 * MAX_GROUPS)
     return sorted(groups, key=lambda group: [(value is None, value) for value in group])[:MAX_GROUPS]
+
+
+def search_of(alert: Alert) -> list[tuple[str, str]]:
+    """Return the web UI's parameters for an alert's records, or none if it has no records."""
+    if alert.record is None:
+        return []
+    query = alert.query
+    if alert.kind in (Kind.THRESHOLD, Kind.BACKLOG):
+        values = {name: value for name, value in alert.values.items() if name in alert.by and len(value) <= VALUE_CHARS}
+        group = [f"{quote_field(name)}:={in_quotes(value)}" for name, value in values.items()]
+        query = " ".join([*group, f"({query})" if query and group else query]).strip()
+    search = [("q", query), *(("stream", stream) for stream in alert.stream), ("clock", "arrival")]
+    search += [("since", time_text(alert.since_ms)), ("until", time_text(alert.until_ms + 1))]
+    return [*(pair for pair in search if pair[1]), ("record", str(alert.record))]
 
 
 def check_note(note: object) -> None:
@@ -175,20 +190,19 @@ class AlertLog:
         query = "" if rule is None else one_of("rule", [rule])
         async with aclosing(self._entry_pages(Type.ALERT, query, **options)) as pages:
             async for entries in pages:
-                for alert in await self._with_acknowledgments([entry.alert for entry in entries]):
+                for alert in await self._with_acknowledgments(entries):
                     if includes_acknowledged or alert.acknowledged_by is None:
                         yield alert
 
-    async def _with_acknowledgments(self, alerts: Sequence[Alert]) -> Iterable[Alert]:
-        by_offset = {alert.offset: alert for alert in alerts}
+    async def _with_acknowledgments(self, alerts: Sequence[Entry]) -> Iterable[Alert]:
+        by_offset = {entry.offset: entry.alert for entry in alerts}
+        nonces = {entry.offset: entry.body.get("nonce") for entry in alerts}
         if alerts:
             query = f"alert:[{min(by_offset)} TO {max(by_offset)}]"
             async for entry in self.entries(Type.ACKNOWLEDGMENT, query, offsets=range(min(by_offset), MAX_INT64)):
                 offset = entry.body.get("alert")
                 alert = by_offset.get(offset) if type(offset) is int else None
-                # Nobody can acknowledge an alert in advance, or one that has taken another's offset after a restore.
-                is_valid = alert and alert.offset < entry.offset and entry.body.get("key") == alert.key
-                if alert and is_valid and alert.acknowledged_by is None:
+                if alert and alert.acknowledged_by is None and entry.body.get("nonce") == nonces[alert.offset]:
                     by_offset[alert.offset] = alert._replace(
                         acknowledged_by=entry.author, acknowledged_ms=entry.time_ms, note=entry.note
                     )
@@ -231,14 +245,14 @@ class AlertLog:
         are_numbers = all(type(offset) is int and 0 <= offset < MAX_INT64 for offset in offsets)
         if not (are_numbers and 0 < len(offsets) <= MAX_ACKNOWLEDGED):
             raise BadRequest(f"specify the numbers of 1 to {MAX_ACKNOWLEDGED:,} alerts")
-        keys = {}
+        bodies = []
         for offset in offsets:
             entry = await self.newest(Type.ALERT, offsets=range(offset, offset + 1))
             if entry is None:
                 raise NotFound(f"there is no alert {offset}; use a number from the list of alerts")
-            keys[offset] = entry.alert.key
-        for offset, key in keys.items():
-            await self.post(Type.ACKNOWLEDGMENT, {"alert": offset, "key": key, "note": note})
+            bodies.append({"alert": offset, "key": entry.alert.key, "nonce": entry.body.get("nonce"), "note": note})
+        for body in bodies:
+            await self.post(Type.ACKNOWLEDGMENT, body)
 
     async def post(self, type: Type, body: Mapping[str, object], *, id: str = "") -> bool:
         """Post a record, and return False if it was a duplicate."""

@@ -25,19 +25,21 @@ class Kind(StrEnum):
     MORE = "more"
     UNDECIDED = "undecided"
     FAILURE = "failure"
+    UNSENT = "unsent"
 
 
 _SENTENCES: Mapping[str, str] = {
     Kind.MATCH: "matched",
-    Kind.THRESHOLD: "{total:,} records exceed the threshold",
+    Kind.THRESHOLD: "threshold exceeded by {records}",
     Kind.NEW: "first seen",
     Kind.SILENT: "no match since {since}",
     Kind.OLD: "{author} has sent matches that are dated over a week ago",
-    Kind.BACKLOG: "{total:,} records from {author} exceed the threshold only by arrival time, so may be a backlog",
+    Kind.BACKLOG: "threshold exceeded by {records} from {author}, but only by arrival time, so this may be a backlog",
     Kind.FLOOD: "over {total:,} records are in the window, so the threshold was applied only to the newest",
     Kind.MORE: "{total:,} more alerts, from offset {record} to {last_record}",
     Kind.UNDECIDED: "{author} has sent records that may match a rule, but are too large to evaluate",
     Kind.FAILURE: "the rule has not been evaluated: {detail}",
+    Kind.UNSENT: "alerts have not been sent: {detail}",
 }
 
 
@@ -62,7 +64,7 @@ class Alert(NamedTuple):
         by: The fields by which the rule groups.
         show: The rule's further fields.
         notify: The variables that contain its destinations.
-        detail: For the kind "failure", the reason.
+        detail: For the kinds "failure" and "unsent", the reason. For a threshold, the field that it adds up.
         offset: The offset of the alert's own record, which is its number.
         time_ms: When it was recorded.
         values: The record's ``by`` and ``show`` fields, unless it is erased or deleted, or the token cannot read it.
@@ -107,18 +109,11 @@ def sentence_of(alert: Alert, escape: Callable[[str], str] = str) -> str:
     template = _SENTENCES.get(alert.kind, "{kind}")
     if alert.kind == Kind.SILENT and alert.record is None:
         template = "no record matches"
+    records = f"{alert.total:,} record{'s' if alert.total != 1 else ''}"
+    fields["records"] = f"the sum of {alert.detail} in {records}" if alert.detail else records
     sentence = template.format(**fields, since=time_text(alert.since_ms))
     shown = ", ".join(f"{name}={escape(value)}" for name, value in alert.values.items())
     return f"{sentence}: {shown}" if shown else sentence
-
-
-def search_of(alert: Alert) -> list[tuple[str, str]]:
-    """Return the web UI's parameters for an alert's records, or none if it has no records."""
-    if alert.record is None:
-        return []
-    search = [("q", alert.query), *(("stream", stream) for stream in alert.stream), ("clock", "arrival")]
-    search += [("since", time_text(alert.since_ms)), ("until", time_text(alert.until_ms + 1))]
-    return [*(pair for pair in search if pair[1]), ("record", str(alert.record))]
 
 
 def alert_json(alert: Alert) -> dict[str, object]:

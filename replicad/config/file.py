@@ -265,6 +265,10 @@ def _syntax_fault(path: Path, text: str, exc: yaml.MarkedYAMLError) -> str:
     if "\\t" in problem:
         is_indentation = not mark or not lines[mark.line][: mark.column].strip()
         remedy = "indent with spaces, not tabs" if is_indentation else "replace the tab with a space"
+    elif "cannot start any token" in problem:
+        remedy = "put the value in single quotes"
+    elif "another document" in problem:
+        return f"{place}: not valid YAML: expected a single document, but another one starts here; merge them"
     elif mark and mark.line < len(lines) and _BARE_IPV6.search(lines[mark.line]):
         remedy = 'quote IPv6 addresses, as in "[::1]:50052"'
     elif "\xa0" in text:  # as pasted from a web page

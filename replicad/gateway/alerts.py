@@ -8,7 +8,8 @@ from typing import Any
 
 from aiohttp import web
 
-from replicad.client.alerts import Alert, alert_json, search_of
+from replicad.client.alert_log import search_of
+from replicad.client.alerts import Alert, alert_json
 from replicad.errors import BadRequest
 from replicad.gateway.body import Body
 from replicad.text.json_text import to_json

@@ -19,13 +19,15 @@ from functools import partial
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from replicad.client import AsyncClient, Record
+from replicad.client import AsyncClient, CountRow, Record
 from replicad.client.alert_log import STREAM, AlertLog, Type, groups_of, one_of
 from replicad.client.alerts import Alert, Kind
 from replicad.client.cursor import Range
 from replicad.client.read.cursors import Search
 from replicad.client.streams import filter_of
+from replicad.log.limits import MAX_INT64
 from replicad.log.record import HISTORY_HEADER
+from replicad.query.canonical import quote_field
 from replicad.query.event import EVENT_TIME, Event
 from replicad.query.filters import Filter
 from replicad.query.times import EPOCH
@@ -274,7 +276,8 @@ class Evaluation:
             name = f"{match.offset}.{index}" if index else match.offset
             times = {"since_ms": since_ms or match.arrival_ms, "until_ms": match.arrival_ms}
             origin = {"record": match.offset, "group": index, "author": match.author}
-            self._add(alert_of(self.rule, kind, name, total=total, **origin, **times))
+            detail = self.rule.sum if kind in (Kind.THRESHOLD, Kind.BACKLOG) else ""
+            self._add(alert_of(self.rule, kind, name, total=total, detail=detail, **origin, **times))
 
     def _add(self, alert: Alert) -> None:
         if alert.key not in self._recorded_keys:
@@ -295,11 +298,18 @@ class Evaluation:
         since = moment(matches[0].arrival_ms - OLD_MS - new_ms)
         count = partial(self._client.count, by=rule.by, seen=True, since=since, clock="event")
         skipped_from = self._skipped_from if self._others else offsets.start
-        rows = [*(await count(before_offset=skipped_from, **filters_of(rule, ""))).rows] if skipped_from else []
-        for part, condition in ((range(skipped_from, offsets.start), ""), (offsets, IS_HISTORY)):
+        # Any writer can import, so a later import could make a value known without raising its alert.
+        query = f"{quote_field(f'rules.{rule.name}')}:*"
+        introduced = min([entry.offset async for entry in self._log.entries(Type.RULES, query, limit=1)] or [MAX_INT64])
+        rows: list[CountRow] = []
+        for part, condition in (
+            (range(skipped_from), f"NOT {IS_HISTORY}"),
+            (range(skipped_from, offsets.start), f"NOT {IS_HISTORY} {self._others}"),
+            (range(min(introduced, offsets.stop)), IS_HISTORY),
+        ):
             if part:
-                filters = filters_of(rule, f"{condition} {self._others}")
-                rows += (await count(from_offset=part.start, before_offset=part.stop, **filters)).rows
+                filters = filters_of(rule, condition)
+                rows += (await count(from_offset=part.start or None, before_offset=part.stop, **filters)).rows
         last_ms = defaultdict[Group, float](lambda: -math.inf)
         for row in rows:
             group = _shortened(row.values)

@@ -14,8 +14,8 @@ from itertools import groupby
 from typing import Any
 from urllib.parse import quote, urlencode
 
-from replicad.client.alert_log import AlertLog, Type, one_of
-from replicad.client.alerts import SEVERITIES, Alert, search_of, sentence_of
+from replicad.client.alert_log import AlertLog, Type, one_of, search_of
+from replicad.client.alerts import SEVERITIES, Alert, sentence_of
 from replicad.errors import ServiceError
 from replicad.log.limits import MAX_INT64
 from replicad.process.libraries import install_remedy, missing_text
@@ -64,12 +64,17 @@ def _send(url: str, *, title: str, body: str, severity: str) -> str:
     return next((" ".join(entry.message.split()) for entry in result.logs()), "the service has not accepted it")
 
 
-async def deliver(log: AlertLog, destinations: Sequence[str], environment: Mapping[str, str]) -> dict[str, str]:
-    """Send the pending alerts, and return the reason for each destination that has failed."""
+async def deliver(
+    log: AlertLog, destinations: Sequence[str], environment: Mapping[str, str], *, new_from: int
+) -> dict[str, str]:
+    """Send the pending alerts, and return the reason for each destination that has failed.
+
+    An earlier pass has recorded the alerts below the offset ``new_from``.
+    """
 
     async def attempt(variable: str) -> str:
         try:
-            return await _deliver_to(variable, log, environment)
+            return await _deliver_to(variable, log, environment, new_from)
         except ServiceError as exc:
             return exc.message
 
@@ -77,18 +82,28 @@ async def deliver(log: AlertLog, destinations: Sequence[str], environment: Mappi
     return {variable: reason for variable, reason in zip(destinations, reasons, strict=True) if reason}
 
 
-async def _deliver_to(variable: str, log: AlertLog, environment: Mapping[str, str]) -> str:
+async def pending_for(variable: str, log: AlertLog) -> list[Alert]:
+    """Return the oldest alerts that a destination has not received. Raises ReplicadError."""
     last = await log.newest(Type.DELIVERY, one_of("to", [variable]))
     # A delivery that was resubmitted after a restore names an offset of the earlier log.
     offsets = range(min(last.body["through"], last.offset) + 1 if last else 0, MAX_INT64)
     entries = log.entries(Type.ALERT, one_of("notify", [variable]), offsets=offsets, limit=MAX_PENDING)
-    pending = [entry.alert async for entry in entries]
+    return [entry.alert async for entry in entries]
+
+
+async def _deliver_to(variable: str, log: AlertLog, environment: Mapping[str, str], new_from: int) -> str:
+    pending = await pending_for(variable, log)
     if fault := await asyncio.to_thread(fault_of, variable, environment, checks_url=bool(pending)):
         return fault
     messages = [list(run) for _, run in groupby(pending, lambda alert: alert.rule)]
     for alerts in messages if len(messages) <= MAX_MESSAGES else [pending]:
         message = await _message(alerts, log, gateway=environment.get(GATEWAY_VARIABLE, ""))
-        if reason := await asyncio.to_thread(_send, environment[variable], **message):
+        reason = await asyncio.to_thread(_send, environment[variable], **message)
+        if reason and alerts[0].offset < new_from:
+            # It has failed before, perhaps because of a value, which must not block the later alerts.
+            message["body"] = f"The details of alert {alerts[0].offset} were not accepted. Run: replicad-cli alerts"
+            reason = await asyncio.to_thread(_send, environment[variable], **message) and reason
+        if reason:
             return reason
         through = alerts[-1].offset
         await log.put(Type.DELIVERY, f"{variable}/{through}", {"to": variable, "through": through})
@@ -105,8 +120,9 @@ async def _message(alerts: Sequence[Alert], log: AlertLog, *, gateway: str) -> d
         title += " and other rules"
         lines.append(", ".join(f"{rule} ({count:,})" for rule, count in rules.items()))
     for alert in ranked[:MAX_LINES]:
-        lines.append(f"Alert {alert.offset}, {alert.rule}: {sentence_of(await log.with_values(alert), inert)}")
-        if gateway and (search := search_of(alert)):
+        shown = await log.with_values(alert)
+        lines.append(f"Alert {alert.offset}, {alert.rule}: {sentence_of(shown, inert)}")
+        if gateway and (search := search_of(shown)):
             lines.append(f"{gateway.rstrip('/')}/#{urlencode(search)}")
     if len(ranked) > MAX_LINES:
         lines.append(f"For the other {len(ranked) - MAX_LINES:,}, run: replicad-cli alerts")

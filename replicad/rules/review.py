@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from datetime import UTC, date, datetime, timedelta
 from typing import Any, NamedTuple
@@ -26,6 +26,7 @@ class Day(NamedTuple):
         evaluated: yes, no, partly, pending, deleted, or how late, as in "3h late".
         alerts: The number of those that were raised on this day.
         open: How many of them nobody has acknowledged.
+        signatures: The first one of each author.
         reviewed: The number of matches of each rule with ``review``.
     """
 
@@ -33,7 +34,7 @@ class Day(NamedTuple):
     evaluated: str
     alerts: int
     open: int
-    signature: Entry | None
+    signatures: Sequence[Entry]
     reviewed: Mapping[str, int]
 
 
@@ -89,11 +90,11 @@ async def report(client: AsyncClient, log: AlertLog, first: date, stop: date) ->
     since = start_of(first)
     summaries = {entry.body["day"]: entry async for entry in log.entries(Type.SUMMARY, since=since, newest_first=True)}
     ends_ms = {day.isoformat(): _end_ms(day) for day in _days(first, stop)}
-    signatures: dict[str, Entry] = {}
+    signatures = defaultdict[str, dict[str, Entry]](dict)
     async for entry in log.entries(Type.SIGNATURE, since=since):
         signed = entry.body.get("day")
         if isinstance(signed, str) and entry.time_ms >= ends_ms.get(signed, entry.time_ms + 1):
-            signatures.setdefault(signed, entry)
+            signatures[signed].setdefault(entry.author, entry)
     raised = Counter[date]()
     unacknowledged = Counter[date]()
     async for alert in log.alerts(includes_acknowledged=True, since=since, until=start_of(stop)):
@@ -108,7 +109,8 @@ async def report(client: AsyncClient, log: AlertLog, first: date, stop: date) ->
         is_deleted = status.begin > 0 and day < complete_from
         evaluated = "deleted" if is_deleted else _evaluated(day, summary, now_ms=status.time_ms)
         reviewed = summary.body["reviewed"] if summary else {}
-        rows.append(Day(day, evaluated, raised[day], unacknowledged[day], signatures.get(day.isoformat()), reviewed))
+        signers = list(signatures[day.isoformat()].values())
+        rows.append(Day(day, evaluated, raised[day], unacknowledged[day], signers, reviewed))
     return rows
 
 

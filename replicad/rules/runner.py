@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import secrets
 import time
 from collections import Counter
 from collections.abc import Awaitable, Iterable, Mapping, Sequence
@@ -15,7 +16,7 @@ from typing import Any
 
 from replicad.client import AsyncClient, Consumer, Status
 from replicad.client.alert_log import CONSUMER, AlertLog, Entry, Type, alert_log_of
-from replicad.client.alerts import STORED_FIELDS, Alert, Kind
+from replicad.client.alerts import SEVERITIES, STORED_FIELDS, Alert, Kind
 from replicad.config.role import Role
 from replicad.errors import (
     BadRequest,
@@ -32,7 +33,7 @@ from replicad.rules.evaluation import Evaluation, Match, alert_of, moment, step_
 from replicad.rules.file import UNDECIDED, Rule, RulesFile
 from replicad.rules.floods import flooders_in
 from replicad.rules.newest import NO_NEWEST, match_newest
-from replicad.rules.notify import deliver
+from replicad.rules.notify import deliver, pending_for
 from replicad.rules.position import flooders_of, note_of, start_of
 from replicad.rules.review import summarize_days
 from replicad.text.units import period_text
@@ -140,6 +141,7 @@ class _Pass:
         self._environment = environment
         self._end = consumer.commit_size
         self._slots = asyncio.Semaphore(CONCURRENT_RULES)
+        self._recording = asyncio.Lock()  # consecutive alerts of a rule share a notification
         self._newest = NO_NEWEST
         self._lagging: dict[str, int] = {}
         self._undecided: dict[int, Match] = {}
@@ -156,13 +158,19 @@ class _Pass:
             await summarize_days(self._client, self._log, self._file, now_ms=now_ms, lagging=sorted(self._lagging))
 
     async def _deliver(self) -> None:
-        self.result.undelivered = await deliver(self._log, self._file.destinations, self._environment)
+        self.result.undelivered = await deliver(
+            self._log, self._file.destinations, self._environment, new_from=self._end
+        )
 
     async def _evaluate(self) -> bool:
         """Record the alerts, and return whether this pass has committed, rather than another runner."""
         in_force = await self._record_rules()
         for name, reason in self._file.invalid.items():
-            await self._fail(Rule(name, notify=self._file.notify), reason, start_of(name, self._consumer))
+            # The reason quotes the file, where a URL may be misplaced.
+            detail = "it is invalid; run `replicad-cli rules test --check` on the file"
+            await self._fail(
+                Rule(name, notify=self._file.notify), reason, start_of(name, self._consumer), detail=detail
+            )
         # Those that are furthest behind go first, so that each gets its turn.
         rules = sorted(self._file.rules, key=lambda rule: start_of(rule.name, self._consumer))
         filters = {rule.name: step_filter(rule) for rule in rules if not (rule.silent_s or rule.review)}
@@ -187,16 +195,30 @@ class _Pass:
 
     async def _record_rules(self) -> Entry:
         """Return the record of the rules in force, which is added if they have changed."""
-        body = {"rules": self._file.definitions, "invalid": sorted(self._file.invalid), "notify": [*self._file.notify]}
+        file = self._file
+        body = {"rules": file.definitions, "invalid": sorted(file.invalid), "notify": [*file.notify]}
+        body["destinations"] = file.destinations
         entry = await self._log.newest(Type.RULES)
         if entry and all(entry.body.get(name) == value for name, value in body.items()):
             return entry
+        for variable in sorted(set(entry.body["destinations"] if entry else ()) - set(file.destinations)):
+            await self._report_unsent(variable)
         digest = sha256(json.dumps(body, sort_keys=True).encode()).hexdigest()[:16]
         await self._log.put(Type.RULES, f"{entry.offset if entry else self._consumer.position}-{digest}", body)
         entry = await self._log.newest(Type.RULES)
         if entry is None:
             raise Unavailable("the record of the rules cannot be read back; try again")
         return entry
+
+    async def _report_unsent(self, variable: str) -> None:
+        """Tell the remaining destinations about the alerts that a removed one has not received."""
+        if pending := await pending_for(variable, self._log):
+            worst = min(pending, key=lambda alert: SEVERITIES.index(alert.severity))
+            rule = Rule(worst.rule, severity=worst.severity, notify=tuple(self._file.destinations))
+            detail = (
+                f"{variable} was removed before it had received {len(pending):,}, from alert {pending[0].offset} on"
+            )
+            await self._put(alert_of(rule, Kind.UNSENT, pending[-1].offset, total=len(pending), detail=detail))
 
     async def _flooders(self, rules: Sequence[Rule]) -> set[str]:
         position = self._consumer.position
@@ -222,8 +244,7 @@ class _Pass:
                     while start < self._end and _may_continue(evaluation, deadline):
                         start = await evaluation.step(range(start, self._end), deadline=deadline)
             alerts, _ = _within_limit(evaluation.alerts)
-            for alert in alerts:
-                await self._put(alert)
+            await self._put(*alerts)
 
     async def _run_rule(self, rule: Rule, in_force: Entry, deadline: float) -> None:
         evaluation = Evaluation(rule, self._client, self._log)
@@ -249,7 +270,7 @@ class _Pass:
             # An outage or a burst is usually over by the next pass.
             is_lasting = isinstance(error, BadRequest | Forbidden) or start < self._consumer.position
             reason = error.message if error else f"it is {self._end - stop:,} records behind"
-            await self._fail(rule, reason, stop, raises_alert=is_lasting)
+            await self._fail(rule, reason, stop, detail=reason if is_lasting else "")
 
     async def _step(self, evaluation: Evaluation, start: int, deadline: float) -> int:
         try:
@@ -261,17 +282,16 @@ class _Pass:
             await self._put(alert_of(evaluation.rule, Kind.FAILURE, f"deleted-{start}", total=0, detail=detail))
             return exc.offset
 
-    async def _fail(self, rule: Rule, reason: str, continue_at: int, *, raises_alert: bool = True) -> None:
+    async def _fail(self, rule: Rule, reason: str, continue_at: int, *, detail: str) -> None:
+        """Let a rule lag. With a ``detail``, also raise an alert."""
         self._lagging[rule.name] = continue_at
         self.result.failures[rule.name] = reason
-        if raises_alert:
+        if detail:
             today = moment(self._status.time_ms).date()
-            await self._put(alert_of(rule, Kind.FAILURE, today, total=0, detail=reason[:DETAIL_CHARS]))
+            await self._put(alert_of(rule, Kind.FAILURE, today, total=0, detail=detail[:DETAIL_CHARS]))
 
     async def _record(self, evaluation: Evaluation) -> None:
         alerts, rest = _within_limit(evaluation.alerts)
-        for alert in alerts:
-            await self._put(alert)
         if rest:
             first = min(rest, key=lambda alert: alert.record or 0)
             last = max(rest, key=lambda alert: alert.record or 0)
@@ -279,15 +299,19 @@ class _Pass:
             times = {"since_ms": first.since_ms, "until_ms": last.until_ms}
             more = alert_of(evaluation.rule, Kind.MORE, "", total=len(rest), **offsets, **times)
             # With that key, it conflicts with a runner that records the same alerts one by one.
-            await self._put(more._replace(key=first.key))
+            alerts.append(more._replace(key=first.key))
+        await self._put(*alerts)
 
-    async def _put(self, alert: Alert) -> None:
-        earlier = await self._log.put(Type.ALERT, alert.key, {name: getattr(alert, name) for name in STORED_FIELDS})
-        if earlier is None:
-            self.result.alerts.append(alert)
-        elif earlier.alert.last_record != alert.last_record:
-            # Its alert covers other records, so this pass must not commit. The next one takes it into account.
-            raise Unavailable("another runner is evaluating the same records; try again")
+    async def _put(self, *alerts: Alert) -> None:
+        async with self._recording:
+            for alert in alerts:
+                body = {name: getattr(alert, name) for name in STORED_FIELDS} | {"nonce": secrets.token_hex(8)}
+                earlier = await self._log.put(Type.ALERT, alert.key, body)
+                if earlier is None:
+                    self.result.alerts.append(alert)
+                elif earlier.alert.last_record != alert.last_record:
+                    # Its alert covers other records, so this pass must not commit. The next one takes it into account.
+                    raise Unavailable("another runner is evaluating the same records; try again")
 
     async def _commit(self, note: str) -> None:
         consumer = await self._client.commit_consumer(CONSUMER, self._end, version=self._consumer.version, note=note)

@@ -133,7 +133,7 @@ def test_the_operator_service_runs_the_rules(cluster: Cluster) -> None:
     cluster.sh(documented("compose.override.yaml"))
     try:
         eventually_true(lambda: "rules" in cluster.sh(f"{cli} consumers"), what="the first pass")
-        cluster.sh(f"{cli} post \"$(date -Is) web-1 sshd[7]: Accepted password for root from 192.0.2.7 port 1 ssh2\"")
+        cluster.sh(f'{cli} post "$(date -Is) web-1 sshd[7]: Accepted password for root from 192.0.2.7 port 1 ssh2"')
         cluster.sh("docker compose restart operator")  # instead of waiting for the next pass
         eventually_true(lambda: "ssh-root-password" in cluster.sh(f"{cli} alerts"), what="the alert")
     finally:

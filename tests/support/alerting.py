@@ -24,6 +24,8 @@ class Receiver:
 
     address: str = ""
     status: int = 200
+    rejected: str = "\0"  # a message with this text
+    visits: list[str] = field(default_factory=list)
     bodies: list[dict[str, Any]] = field(default_factory=list)
 
     @property
@@ -38,9 +40,17 @@ def running_receiver() -> Iterator[Receiver]:
     class Handler(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             body = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            if receiver.status == 200:
+            status = 400 if receiver.rejected in body.get("message", "") else receiver.status
+            if status == 200:
                 receiver.bodies.append(body)
-            self.send_response(receiver.status)
+            self.respond(status)
+
+        def do_GET(self) -> None:
+            receiver.visits.append(self.path)
+            self.respond(200)
+
+        def respond(self, status: int) -> None:
+            self.send_response(status)
             self.send_header("Content-Length", "2")
             self.end_headers()
             self.wfile.write(b"ok")

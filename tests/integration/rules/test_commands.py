@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
+import sys
 import time
 from dataclasses import replace
 from datetime import UTC, datetime, timedelta
@@ -14,7 +16,8 @@ import pytest
 import requests
 
 from replicad.client import AsyncClient
-from replicad.client.alert_log import STREAM, alert_log_of
+from replicad.client.alert_log import STREAM, alert_log_of, search_of
+from replicad.client.alerts import sentence_of
 from replicad.dev import DevCluster
 from replicad.errors import ExitCode
 from replicad.rules import review
@@ -25,6 +28,7 @@ from tests.support.commandline import CommandLine
 from tests.support.gateway import TOKEN, running_gateway
 from tests.support.programs import ROOT
 from tests.support.queries import checked_parse, event_with
+from tests.support.waiting import eventually_true
 
 REFUND = {"query": "action:refund", "show": ["user"]}
 STARTER = {rule.name: rule for rule in load_rules(ROOT / "replicad/rules/starter.yaml").rules}
@@ -43,6 +47,7 @@ async def test_alert_is_raised_acknowledged_and_proved(watch: Watch, cli: Comman
     tried = cli.run("rules", "test", str(watch.path), "--output=json")
     assert [trial["alerts"] for trial in tried.objects] == [1, 0]
     assert "acton" in tried.err
+    assert "history" not in tried.err
     assert ((await watch.client.status()).commit_size, watch.receiver.messages) == (size, [])
 
     assert cli.run("rules", "run", str(watch.path)).code == 0
@@ -107,7 +112,7 @@ async def test_report_counts_only_what_came_after_its_subject(watch: Watch, othe
     [alert] = await other.alerts(rule=f"{watch.name}-refund")
     assert (alert.offset in range(offset + 20, offset + 40), alert.key) == (True, key)
     rows = await review.report(other, log, today - timedelta(days=2), today + timedelta(days=9))
-    assert (len(rows), rows[0].evaluated, rows[-1].evaluated, rows[-1].signature) == (3, "no", "pending", None)
+    assert (len(rows), rows[0].evaluated, rows[-1].evaluated, rows[-1].signatures) == (3, "no", "pending", [])
 
     tomorrow_ms = time.time_ns() // 10**6 + 86_400_000
     own = await alert_log_of(watch.client)
@@ -115,6 +120,45 @@ async def test_report_counts_only_what_came_after_its_subject(watch: Watch, othe
     await other.acknowledge(alert.offset, note="done")
     [row] = await review.report(other, log, today, today + timedelta(days=1))
     assert (row.evaluated, row.open, row.reviewed) == ("yes", rows[-1].open - 1, {f"{watch.name}-orders": 1})
+
+
+async def test_writer_can_neither_close_an_alert_unread_nor_displace_a_signature(
+    watch: Watch, other: AsyncClient
+) -> None:
+    await watch.start(refund=REFUND)
+    await watch.post({"action": "refund"})
+    await watch.run()
+    [alert] = await watch.alerts()
+    await other.post({"type": "acknowledgment", "alert": alert.offset, "key": alert.key}, stream=STREAM)
+    assert len(await watch.client.alerts(rule=alert.rule)) == 1
+    day = datetime.now(UTC).date() - timedelta(days=3)
+    for client in (other, watch.client, other):
+        await review.sign(client, await alert_log_of(client), day, "reviewed")
+    [row] = await review.report(other, await alert_log_of(other), day, day + timedelta(days=1))
+    assert [entry.author for entry in row.signatures] == ["other", (await watch.client.principal()).name]
+
+
+async def test_threshold_names_its_sum_and_links_to_its_group(watch: Watch) -> None:
+    await watch.start(spent={"query": "a:1 OR b:1", "by": ["user"], "sum": "amount", "above": 9, "within": "1h"})
+    [_, offset] = await watch.post({"b": 1, "user": "bo", "amount": 1}, {"a": 1, "user": 'm"*', "amount": 10})
+    await watch.run()
+    [alert] = await watch.client.alerts(rule=f"{watch.name}-spent")
+    assert "the sum of amount in 1 record:" in sentence_of(alert)
+    query = dict(search_of(alert))["q"]
+    assert [record.offset async for record in watch.client.list(query=query, stream=watch.name)] == [offset]
+
+
+async def test_repeated_passes_send_a_heartbeat(watch: Watch, cluster: DevCluster) -> None:
+    await watch.start(refund=REFUND)
+    heartbeat = {"REPLICAD_HEARTBEAT_URL": f"http://{watch.receiver.address}/beat"}
+    command = [sys.executable, "-m", "replicad.cli", "rules", "run", str(watch.path), "--every", "1s"]
+    environment = os.environ | cluster.client_env() | watch.environment | heartbeat
+    runner = await asyncio.create_subprocess_exec(*command, env=environment)
+    try:
+        await asyncio.to_thread(eventually_true, lambda: len(watch.receiver.visits) > 1, what="two heartbeats")
+    finally:
+        runner.terminate()
+        await runner.wait()
 
 
 def line(program: str, message: str) -> bytes:

@@ -134,3 +134,12 @@ async def test_padded_event_is_reported_once_for_all_rules(watch: Watch, monkeyp
     await watch.start(one={"query": "failed:true"}, two={"query": "user:root"})
     [padded] = await watch.post('{"a":' * 200 + '{"failed": true}' + "}" * 200)
     assert await watch.raised() == [("undecided", padded)]
+
+
+async def test_later_import_cannot_make_a_value_known(watch: Watch, other: AsyncClient) -> None:
+    await watch.start(new={"by": ["ip"], "new": "30d"})
+    await watch.run()
+    await watch.post(failure(), client=other, headers=HISTORY)
+    await watch.run()
+    [offset] = await watch.post(failure())
+    assert await watch.raised() == [("new", offset)]

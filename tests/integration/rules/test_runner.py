@@ -273,3 +273,39 @@ async def test_erasure_has_no_value_to_remove_from_the_records_of_the_runner(wat
     assert len(await watch.raised()) == 2
     holders = [record async for record in watch.client.list(query="forget-me", stream=False, include_system=True)]
     assert [record.stream for record in holders] == [watch.name]
+
+
+async def test_rejected_value_does_not_block_later_alerts(watch: Watch) -> None:
+    await watch.start(any=ANY, other={"query": "other:true", "show": ["user"]})
+    watch.receiver.rejected = "poison"
+    await watch.post(attack("poison"))
+    assert "400" in (await watch.run()).undelivered[watch.name]
+    await watch.post({"other": True, "user": "later"})
+    await watch.raised()
+    first, second = watch.receiver.messages
+    assert (f"alert {(await watch.alerts())[0].offset}" in first, "user=later" in second) == (True, True)
+
+
+async def test_each_rule_sends_one_message_per_pass(watch: Watch) -> None:
+    await watch.start(one=ANY, two=ANY)
+    await watch.post(*[attack()] * (MAX_ALERTS + 2))
+    await watch.raised()
+    assert [message.count("Alert ") for message in watch.receiver.messages] == [MAX_ALERTS + 1] * 2
+
+
+async def test_new_destination_learns_what_a_removed_one_has_missed(watch: Watch) -> None:
+    old = f"{watch.name}_OLD"
+    await watch.start(any=ANY | {"notify": [old]})
+    await watch.post(attack())
+    assert (await watch.run()).undelivered.keys() == {old}
+    watch.write(any=ANY)
+    assert await watch.raised() == [("unsent", None)]
+    [message] = watch.receiver.messages
+    assert old in message
+
+
+async def test_invalid_value_is_not_recorded(watch: Watch) -> None:
+    await watch.start(any=ANY | {"severity": "json://MISPLACED@127.0.0.1"})
+    assert (await watch.run()).failures
+    assert [alert.kind for alert in await watch.alerts()] == ["failure"]
+    assert (await watch.client.count("MISPLACED", stream=STREAM)).total == 0

@@ -221,7 +221,7 @@ FAULTS: dict[str, tuple[str, str, str, str]] = {
         "replicad.yaml:5:10: not valid YAML:",
         "quote IPv6 addresses",
     ),
-    "second document": ("role: master", "role: master\n---\na: 1", "replicad.yaml:5:1: not valid YAML:", "check the"),
+    "second document": ("role: master", "role: master\n---\na: 1", "replicad.yaml:5:1: not valid YAML:", "merge"),
     "control character": (
         "example",
         "exa\x07mple",
