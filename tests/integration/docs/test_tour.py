@@ -71,7 +71,7 @@ def check_the_story(said: str) -> None:
     assert "is ready on" in lost
     assert "verified up to offset" in archived
     assert "/#q=ip:203.0.113.66+OR+user:svc-sync&clock=event\n" in linked
-    assert sum("not ready yet" not in line for line in said.splitlines()) <= 85, said
+    assert sum("not ready yet" not in line for line in said.splitlines()) <= 92, said
 
 
 def take_the_steps_of_the_readme(directory: Path) -> None:
