@@ -66,7 +66,7 @@ def run(name: str, directory: Path, *, node: str) -> bool:
     ):
         cli = CommandLine.of(site.cluster).with_env(HOOK=f"json://{receiver.address}")
         arguments = ["rules", "run", str(directory / "rules.yaml")]
-        cli.succeeds(*arguments)
+        assert cli.run(*arguments).code == 0
         command = [sys.executable, "-m", "replicad.cli", *arguments, "--every=2s"]
         with subprocess.Popen(command, env=cli.env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as runner:
             try:
