@@ -68,7 +68,7 @@ def run(name: str, directory: Path, *, node: str) -> bool:
         arguments = ["rules", "run", str(directory / "rules.yaml")]
         assert cli.run(*arguments).code == 0
         command = [sys.executable, "-m", "replicad.cli", *arguments, "--every=2s"]
-        with subprocess.Popen(command, env=cli.env, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as runner:
+        with subprocess.Popen(command, env=cli.env, stdout=sys.stderr) as runner:
             try:
                 seconds = LONG_ATTACK_S.get(name, ATTACK_S)
                 outcome, alert_s = asyncio.run(measure(site, receiver, name, node=node, seconds=seconds))

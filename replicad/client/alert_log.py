@@ -12,6 +12,7 @@ from __future__ import annotations
 import secrets
 from collections.abc import AsyncGenerator, Iterable, Mapping, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from datetime import date
 from enum import StrEnum
 from functools import partial
@@ -24,7 +25,7 @@ from replicad.client.hints import Explanation
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.nodes import Nodes
 from replicad.client.payloads import json_bytes
-from replicad.client.read.counting import count_all, count_request
+from replicad.client.read.counting import Counts, count_all, count_request
 from replicad.client.read.reading import cursor_for
 from replicad.client.types import Record
 from replicad.errors import BadRequest, Erased, IdConflict, NotFound, OffsetExpired
@@ -139,10 +140,26 @@ class AlertLog:
         return cls(nodes, token, runners, counts.explanation)
 
     async def _pages(self, read_range: Range) -> AsyncGenerator[list[Record], None]:
-        cursor = cursor_for(read_range, may_bulk_read=False)
+        cursor = cursor_for(replace(read_range, skip_hints=True), may_bulk_read=False)
         async with aclosing(self.nodes.read(cursor, token=self._token)) as pages:
             async for records in pages:
                 yield records
+
+    async def newest_records(
+        self, match: Filter, *, end: int = MAX_INT64, limit: int | None = None
+    ) -> AsyncGenerator[Record, None]:
+        """Yield the matches in any stream, newest first."""
+        read_range = Range(0, "confirmed", match, limit, end=end, newest_first=True, from_begin=True)
+        async with aclosing(self._pages(read_range)) as pages:
+            async for records in pages:
+                for record in records:
+                    yield record
+
+    async def count(self, match: Filter, **options: Any) -> Counts:
+        """Count the matches in any stream. See ``count_request`` for the options."""
+        request = count_request(match, **options)
+        request.skip_hints = True
+        return await count_all(request, partial(self.nodes.search, rpcs.COUNT, token=self._token))
 
     async def _entry_pages(
         self,

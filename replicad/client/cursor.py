@@ -38,6 +38,7 @@ class Range:
     from_begin: bool = False  # no explicit offset: skip ahead if ``from_offset`` has been deleted
     knows_log_size: bool = False  # within() has pinned ``end``
     order: str = "arrival"  # by offset, or "event" for event time
+    skip_hints: bool = False  # the search for them reads other records, including those that the filter excludes
 
     def within(self, log_size: int) -> Range:
         """Return the range clipped to ``log_size``. A range that is already clipped is returned unchanged.

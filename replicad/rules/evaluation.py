@@ -14,12 +14,13 @@ import time
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing, suppress
+from dataclasses import replace
 from datetime import datetime, timedelta
 from functools import partial
 from hashlib import sha256
 from typing import Any, NamedTuple
 
-from replicad.client import AsyncClient, CountRow, Record
+from replicad.client import CountRow, Record
 from replicad.client.alert_log import STREAM, AlertLog, Type, groups_of, one_of
 from replicad.client.alerts import Alert, Kind
 from replicad.client.cursor import Range
@@ -80,10 +81,15 @@ def filters_of(rule: Rule, condition: str = f"NOT {IS_HISTORY}") -> dict[str, An
     return {"query": f"{query} ({rule.query})" if rule.query else query, "stream": rule.stream or False}
 
 
+def rule_filter(rule: Rule, condition: str = f"NOT {IS_HISTORY}", **options: Any) -> Filter:
+    """Like :func:`filters_of`, with further filters."""
+    filters: Any = filters_of(rule, condition) | options
+    return filter_of(filters, default_stream="")
+
+
 def step_filter(rule: Rule, condition: str = "") -> Filter:
     """Return the filter for the records that can raise a rule's alerts, including the undecided ones."""
-    filters: Any = filters_of(rule, f"NOT {IS_HISTORY} {condition}") | {"include_undecided": True}
-    return filter_of(filters, default_stream="")
+    return rule_filter(rule, f"NOT {IS_HISTORY} {condition}", include_undecided=True)
 
 
 def _shortened(group: Group) -> Group:
@@ -114,8 +120,7 @@ class Evaluation:
 
     Args:
         rule: One that is not for review.
-        client: Provides the records.
-        log: Provides the recorded alerts.
+        log: Provides the records and the recorded alerts.
         is_trial: Disregard the alerts that have been recorded.
         skipped: The authors to leave out.
         skipped_from: The offset up to which their records still count as seen before.
@@ -128,7 +133,6 @@ class Evaluation:
     def __init__(
         self,
         rule: Rule,
-        client: AsyncClient,
         log: AlertLog,
         *,
         is_trial: bool = False,
@@ -139,7 +143,6 @@ class Evaluation:
         self.alerts: list[Alert] = []
         self.undecided: list[Match] = []
         self._log = log
-        self._client = client
         self._others = f"NOT {one_of('@author', skipped)}" if skipped else ""
         self._skipped_from = skipped_from
         self._has_recalled = is_trial
@@ -159,8 +162,8 @@ class Evaluation:
 
         known = newest.offsets if rule.name in newest.matches else range(offsets.stop, offsets.stop)
         if offsets.start < known.start:
-            match_filter = step_filter(rule, self._others)
-            cursor = Search(Range(offsets.start, "confirmed", match_filter, end=known.start))
+            unread = Range(offsets.start, "confirmed", step_filter(rule, self._others), skip_hints=True)
+            cursor = Search(replace(unread, end=known.start, min_offset=known.start - 1))
             async with aclosing(self._log.nodes.read(cursor)) as pages:
                 async for records in pages:
                     add(records)
@@ -192,15 +195,14 @@ class Evaluation:
         """Raise an alert for each group whose last match is too old, or one if there is no match at all."""
         rule = self.rule
         silent_ms = round(1000 * rule.silent_s)
-        filters = filters_of(rule)
         if rule.by:
             since = moment(now_ms - silent_ms - SILENCE_LOOK_BACK_MS)
-            counts = await self._client.count(by=rule.by, seen=True, since=since, **filters)
+            counts = await self._log.count(rule_filter(rule, since=since), by=rule.by, seen=True)
             last_ms = {_shortened(row.values): row.last_seen_ms or 0 for row in counts.rows if any(row.values)}
         else:
             last_ms = {}
         if not last_ms:
-            newest = [self._match_of(r) async for r in self._client.list(newest_first=True, limit=1, **filters)]
+            newest = [self._match_of(record) async for record in self._log.newest_records(rule_filter(rule), limit=1)]
             last_ms = {group: match.arrival_ms for match in newest for group in match.groups}
         if not last_ms and now_ms - in_force_ms > silent_ms:
             await self._recall(since_ms=in_force_ms)
@@ -209,8 +211,8 @@ class Evaluation:
         # A query for a group would contain its values, so its last record is found by its time.
         for time_ms in sorted(set(silent.values())):
             await self._recall(since_ms=time_ms)
-            period: dict[str, Any] = {"since": moment(time_ms), "until": moment(time_ms + 1)}
-            async for record in self._client.list(newest_first=True, **period, **filters):
+            at_that_time = rule_filter(rule, since=moment(time_ms), until=moment(time_ms + 1))
+            async for record in self._log.newest_records(at_that_time):
                 match = self._match_of(record)
                 for index, group in enumerate(match.groups):
                     if silent.get(group) == time_ms:
@@ -296,7 +298,7 @@ class Evaluation:
         rule = self.rule
         new_ms = 1000 * rule.new_s
         since = moment(matches[0].arrival_ms - OLD_MS - new_ms)
-        count = partial(self._client.count, by=rule.by, seen=True, since=since, clock="event")
+        count = partial(self._log.count, by=rule.by, seen=True)
         skipped_from = self._skipped_from if self._others else offsets.start
         # Any writer can import, so a later import could make a value known without raising its alert.
         query = f"{quote_field(f'rules.{rule.name}')}:*"
@@ -308,8 +310,8 @@ class Evaluation:
             (range(min(introduced, offsets.stop)), IS_HISTORY),
         ):
             if part:
-                filters = filters_of(rule, condition)
-                rows += (await count(from_offset=part.start or None, before_offset=part.stop, **filters)).rows
+                seen = rule_filter(rule, condition, since=since, clock="event")
+                rows += (await count(seen, from_offset=part.start or None, before_offset=part.stop)).rows
         last_ms = defaultdict[Group, float](lambda: -math.inf)
         for row in rows:
             group = _shortened(row.values)
@@ -352,13 +354,8 @@ class Evaluation:
         condition = f"NOT {IS_HISTORY} {self._others} ({' OR '.join([f'@time:>={time_text(since_ms)}', *periods])})"
         # Without this bound, the search would slow down as the log grows.
         arrived_ms = min([since_ms, *(first - AHEAD_MS for first, _ in ranges)])
-        records = self._client.list(
-            before_offset=before_offset,
-            newest_first=True,
-            limit=MAX_EARLIER_MATCHES,
-            since=moment(arrived_ms),
-            **filters_of(self.rule, condition),
-        )
+        nearby = rule_filter(self.rule, condition, since=moment(arrived_ms))
+        records = self._log.newest_records(nearby, end=before_offset, limit=MAX_EARLIER_MATCHES)
         return [self._match_of(record) async for record in records][::-1]
 
 

@@ -65,7 +65,9 @@ async def match_newest(client: AsyncClient, log: AlertLog, filters: Mapping[str,
     outcomes = {name: outcomes_of(condition_of(match)) for name, match in usable.items()}
     matches: dict[str, list[Record]] = {name: [] for name in usable}
     give_up_at = time.monotonic() + MAX_S
-    batches = client.list_batches(offsets.start, before_offset=offsets.stop, stream=False, include_system=True)
+    batches = client.list_batches(
+        offsets.start, before_offset=offsets.stop, min_offset=offsets[-1], stream=False, include_system=True
+    )
     async with aclosing(batches):
         async for records in batches:
             if any(len(record.payload) > MAX_RECORD_BYTES for record in records):

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 from replicad.client import AsyncClient
 from replicad.client.alert_log import AlertLog, Entry, Type, check_note
 from replicad.errors import BadRequest
-from replicad.rules.evaluation import filters_of, moment
+from replicad.rules.evaluation import moment, rule_filter
 from replicad.rules.file import RulesFile
 from replicad.text.units import period_text
 
@@ -50,9 +50,7 @@ def _days(first: date, stop: date) -> Iterator[date]:
     return (first + number * DAY for number in range((stop - first).days))
 
 
-async def summarize_days(
-    client: AsyncClient, log: AlertLog, file: RulesFile, *, now_ms: int, lagging: Sequence[str]
-) -> None:
+async def summarize_days(log: AlertLog, file: RulesFile, *, now_ms: int, lagging: Sequence[str]) -> None:
     """Record that each day has been evaluated, once it has ended. Raises ReplicadError."""
     if last := await log.newest(Type.SUMMARY):
         first = date.fromisoformat(last.body["day"]) + DAY
@@ -65,7 +63,7 @@ async def summarize_days(
         for rule in file.rules:
             if rule.review:
                 period: dict[str, Any] = {"since": start_of(day), "until": start_of(day + DAY)}
-                reviewed[rule.name] = (await client.count(**period, **filters_of(rule))).total
+                reviewed[rule.name] = (await log.count(rule_filter(rule, **period))).total
         body = {"day": day.isoformat(), "lagging": lagging, "reviewed": reviewed, "rules": file.definitions}
         await log.put(Type.SUMMARY, day.isoformat(), body)
 

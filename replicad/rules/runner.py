@@ -155,7 +155,7 @@ class _Pass:
         await self._deliver()
         if is_committed:
             now_ms = self._status.time_ms
-            await summarize_days(self._client, self._log, self._file, now_ms=now_ms, lagging=sorted(self._lagging))
+            await summarize_days(self._log, self._file, now_ms=now_ms, lagging=sorted(self._lagging))
 
     async def _deliver(self) -> None:
         self.result.undelivered = await deliver(
@@ -184,7 +184,7 @@ class _Pass:
             await self._deliver()
         deadline = time.monotonic() + READ_S
         await _all_of(self._run_rule(rule, in_force, deadline) for rule in rules)
-        undecided = Evaluation(Rule(UNDECIDED, notify=tuple(self._file.destinations)), self._client, self._log)
+        undecided = Evaluation(Rule(UNDECIDED, notify=tuple(self._file.destinations)), self._log)
         await undecided.report_undecided(self._undecided.values())
         await self._record(undecided)
         try:
@@ -235,7 +235,7 @@ class _Pass:
         if rule.silent_s or rule.review:
             return
         skipped_from = start_of(rule.name, self._consumer)
-        evaluation = Evaluation(rule, self._client, self._log, skipped=flooders, skipped_from=skipped_from)
+        evaluation = Evaluation(rule, self._log, skipped=flooders, skipped_from=skipped_from)
         start = self._consumer.position
         async with self._slots:
             with suppress(ServiceError, TimeoutError):
@@ -247,7 +247,7 @@ class _Pass:
             await self._put(*alerts)
 
     async def _run_rule(self, rule: Rule, in_force: Entry, deadline: float) -> None:
-        evaluation = Evaluation(rule, self._client, self._log)
+        evaluation = Evaluation(rule, self._log)
         start = stop = start_of(rule.name, self._consumer)
         error = None
         async with self._slots:
@@ -339,7 +339,7 @@ async def try_rule(client: AsyncClient, log: AlertLog, rule: Rule, *, since: dat
     """Return the alerts that the records since an arrival time would raise, without a limit. Raises ReplicadError."""
     status = await client.status()
     check_retention(rule, status)
-    evaluation = Evaluation(rule, client, log, is_trial=True)
+    evaluation = Evaluation(rule, log, is_trial=True)
     if rule.silent_s:
         await evaluation.check_silence(now_ms=status.time_ms, in_force_ms=0)
     elif not rule.review:

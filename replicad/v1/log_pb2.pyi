@@ -268,7 +268,7 @@ class UnknownField(_message.Message):
     def __init__(self, name: _Optional[str] = ..., similar: _Optional[_Iterable[str]] = ..., searched_records: _Optional[int] = ..., is_object: bool = ...) -> None: ...
 
 class ListRequest(_message.Message):
-    __slots__ = ("from_offset", "limit", "level", "filter", "min_offset", "before_offset", "newest_first", "scan", "event_order", "offsets")
+    __slots__ = ("from_offset", "limit", "level", "filter", "min_offset", "before_offset", "newest_first", "scan", "event_order", "offsets", "skip_hints")
     FROM_OFFSET_FIELD_NUMBER: _ClassVar[int]
     LIMIT_FIELD_NUMBER: _ClassVar[int]
     LEVEL_FIELD_NUMBER: _ClassVar[int]
@@ -279,6 +279,7 @@ class ListRequest(_message.Message):
     SCAN_FIELD_NUMBER: _ClassVar[int]
     EVENT_ORDER_FIELD_NUMBER: _ClassVar[int]
     OFFSETS_FIELD_NUMBER: _ClassVar[int]
+    SKIP_HINTS_FIELD_NUMBER: _ClassVar[int]
     from_offset: int
     limit: int
     level: Level
@@ -289,7 +290,8 @@ class ListRequest(_message.Message):
     scan: bool
     event_order: EventOrder
     offsets: _containers.RepeatedScalarFieldContainer[int]
-    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: bool = ..., scan: bool = ..., event_order: _Optional[_Union[EventOrder, _Mapping]] = ..., offsets: _Optional[_Iterable[int]] = ...) -> None: ...
+    skip_hints: bool
+    def __init__(self, from_offset: _Optional[int] = ..., limit: _Optional[int] = ..., level: _Optional[_Union[Level, str]] = ..., filter: _Optional[_Union[Filter, _Mapping]] = ..., min_offset: _Optional[int] = ..., before_offset: _Optional[int] = ..., newest_first: bool = ..., scan: bool = ..., event_order: _Optional[_Union[EventOrder, _Mapping]] = ..., offsets: _Optional[_Iterable[int]] = ..., skip_hints: bool = ...) -> None: ...
 
 class EventOrder(_message.Message):
     __slots__ = ("after", "before")

@@ -176,7 +176,7 @@ def decode_list(data: bytes) -> ReadRequest:
             raise BadRequest(f"limit must be at most {MAX_KEYS} with event_order")
         keys = FirstKeys.decode(request.event_order, limit=limit, newest_first=request.newest_first)
         read = replace(read, event_order=keys)
-    return replace(read, offsets=frozenset(request.offsets))
+    return replace(read, offsets=frozenset(request.offsets), skip_hints=request.skip_hints)
 
 
 def decode_tail(data: bytes) -> ReadRequest:

@@ -121,6 +121,7 @@ class Search(Cursor):
             min_offset=self.range.min_offset,
             newest_first=self.range.newest_first,
             scan=self.range.scan,
+            skip_hints=self.range.skip_hints,
         )
 
     def _size_in(self, response: Page) -> int:

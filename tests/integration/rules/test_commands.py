@@ -116,7 +116,7 @@ async def test_report_counts_only_what_came_after_its_subject(watch: Watch, othe
 
     tomorrow_ms = time.time_ns() // 10**6 + 86_400_000
     own = await alert_log_of(watch.client)
-    await review.summarize_days(watch.client, own, load_rules(watch.path), now_ms=tomorrow_ms, lagging=[])
+    await review.summarize_days(own, load_rules(watch.path), now_ms=tomorrow_ms, lagging=[])
     await other.acknowledge(alert.offset, note="done")
     [row] = await review.report(other, log, today, today + timedelta(days=1))
     assert (row.evaluated, row.open, row.reviewed) == ("yes", rows[-1].open - 1, {f"{watch.name}-orders": 1})
@@ -237,6 +237,6 @@ async def test_starter_rule_fires_on_its_event_only(watch: Watch, name: str) -> 
     for event, alerts in zip(SAMPLES[name][::-1], (0, 1), strict=True):
         posts = [watch.client.post(event, stream=watch.name) for _ in range((rule.above or 0) + 1)]
         offsets = [posted.offset for posted in await asyncio.gather(*posts)]
-        evaluation = Evaluation(replace(rule, stream=(watch.name,)), watch.client, log, is_trial=True)
+        evaluation = Evaluation(replace(rule, stream=(watch.name,)), log, is_trial=True)
         await evaluation.step(range(min(offsets), max(offsets) + 1))
         assert len(evaluation.alerts) == alerts

@@ -58,7 +58,7 @@ async def test_threshold_finds_the_breaches_of_a_plain_calculation_in_any_order_
         for first, stop in pairwise([offsets[0], *sorted(random.sample(offsets, passes - 1)), offsets[-1] + 1]):
             start = first
             while start < stop:
-                one = Evaluation(rule, watch.client, log)
+                one = Evaluation(rule, log)
                 start = await one.step(range(start, stop))
                 found += [alert.record for alert in one.alerts if alert.kind == "threshold"]
         assert found == expected

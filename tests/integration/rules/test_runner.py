@@ -21,6 +21,7 @@ from replicad.client.alerts import STORED_FIELDS
 from replicad.client.nodes import Nodes
 from replicad.client.read import cursors
 from replicad.errors import CommandRejected, Unavailable
+from replicad.query.hints import hints_in
 from replicad.rules import evaluation, floods, newest, runner
 from replicad.rules.file import load_rules
 from replicad.rules.runner import MAX_ALERTS, run_pass
@@ -309,3 +310,27 @@ async def test_invalid_value_is_not_recorded(watch: Watch) -> None:
     assert (await watch.run()).failures
     assert [alert.kind for alert in await watch.alerts()] == ["failure"]
     assert (await watch.client.count("MISPLACED", stream=STREAM)).total == 0
+
+
+async def test_no_search_asks_for_hints_which_would_parse_a_flood(
+    watch: Watch, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(newest, "MAX_RECORDS", 1)
+    await watch.start(
+        typo={"query": "atack:true"},
+        any=ANY,
+        many=ANY | {"above": 1, "within": "1h"},
+        new={"by": "user", "new": "1d"},
+        silent={"silent": "1h"},
+    )
+    await watch.post(attack(), attack())
+    explanations = []
+
+    def explanation_of(message: Any, earlier: Any, real: Any = cursors.explanation_of) -> Any:
+        explanations.append(message)
+        return real(message, earlier)
+
+    monkeypatch.setattr(cursors, "explanation_of", explanation_of)
+    assert len(await watch.raised()) == 4
+    assert len(explanations) > 4
+    assert not [hint for explanation in explanations for hint in hints_in(explanation) if hint.code == "unknown_field"]

@@ -81,7 +81,7 @@ async def test_scenario_fires_exactly_its_rules(watch: Watch, name: str) -> None
     log = await alert_log_of(watch.client)
     fired = set()
     for rule in THRESHOLDS:
-        evaluation = Evaluation(replace(rule, stream=(watch.name,)), watch.client, log, is_trial=True)
+        evaluation = Evaluation(replace(rule, stream=(watch.name,)), log, is_trial=True)
         await evaluation.step(range(offsets[0], offsets[-1] + 1))
         fired |= {alert.rule for alert in evaluation.alerts}
     assert fired == expected
