@@ -11,7 +11,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from contextlib import aclosing, suppress
 from dataclasses import replace
@@ -26,6 +26,7 @@ from replicad.client.alerts import Alert, Kind
 from replicad.client.cursor import Range
 from replicad.client.read.cursors import Search
 from replicad.client.streams import filter_of
+from replicad.errors import BadRequest
 from replicad.log.limits import MAX_INT64
 from replicad.log.record import HISTORY_HEADER
 from replicad.query.canonical import quote_field
@@ -326,7 +327,11 @@ class Evaluation:
         new_windows = partial(Windows, within_ms=round(1000 * self.rule.within_s), above=above)
         by_event = defaultdict[Group, Windows](new_windows)
         by_arrival = defaultdict[Group, Windows](new_windows)
-        earlier = await self._earlier_matches(matches, offsets.start)
+        nearby = self._nearby(matches)
+        if not await self._may_breach(matches, nearby, offsets.start, above=above):
+            return
+        records = self._log.newest_records(nearby, end=offsets.start, limit=MAX_EARLIER_MATCHES)
+        earlier = [self._match_of(record) async for record in records][::-1] if offsets.start else []
         if len(earlier) == MAX_EARLIER_MATCHES:
             self._raise(Kind.FLOOD, matches[0], total=len(earlier), since_ms=earlier[0].arrival_ms)
         for match in (*earlier, *matches):
@@ -343,10 +348,27 @@ class Evaluation:
                 ):
                     self._raise(Kind.BACKLOG, match, index, total=breach.records, since_ms=breach.since_ms)
 
-    async def _earlier_matches(self, matches: Sequence[Match], before_offset: int) -> list[Match]:
-        """Return the newest matches below an offset that can share a window with one of these, oldest first."""
-        if not before_offset:
-            return []
+    async def _may_breach(self, matches: Sequence[Match], nearby: Filter, before_offset: int, *, above: int) -> bool:
+        """Return False if the earlier matches need not be read, because no group can raise an alert."""
+        totals = Counter(group for match in matches for group in match.groups)
+        alertable = {
+            group
+            for match in matches
+            for index, group in enumerate(match.groups)
+            if not self._is_quiet(Kind.THRESHOLD, match, index)
+        }
+        if not alertable or self.rule.sum:  # a forged record could lower the index's sum
+            return bool(alertable)
+        try:
+            counts = await self._log.count(nearby, by=self.rule.by or None, before_offset=before_offset)
+        except BadRequest:  # there are too many groups
+            return True
+        # The largest group is a bound for all, however the node spells their values.
+        earlier = max((row.count for row in counts.rows), default=counts.total)
+        return any(earlier + totals[group] > above for group in alertable)
+
+    def _nearby(self, matches: Sequence[Match]) -> Filter:
+        """Return the filter for the matches that can share a window with one of these."""
         within_ms = round(1000 * self.rule.within_s)
         since_ms = max(0, matches[0].arrival_ms - within_ms)
         ranges = _ranges_around([match.event_ms for match in matches if not match.is_misdated], within_ms)
@@ -354,9 +376,7 @@ class Evaluation:
         condition = f"NOT {IS_HISTORY} {self._others} ({' OR '.join([f'@time:>={time_text(since_ms)}', *periods])})"
         # Without this bound, the search would slow down as the log grows.
         arrived_ms = min([since_ms, *(first - AHEAD_MS for first, _ in ranges)])
-        nearby = rule_filter(self.rule, condition, since=moment(arrived_ms))
-        records = self._log.newest_records(nearby, end=before_offset, limit=MAX_EARLIER_MATCHES)
-        return [self._match_of(record) async for record in records][::-1]
+        return rule_filter(self.rule, condition, since=moment(arrived_ms))
 
 
 def _ranges_around(times_ms: Iterable[int], width_ms: int) -> list[tuple[int, int]]:
