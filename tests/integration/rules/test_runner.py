@@ -18,6 +18,7 @@ from apprise.plugins.slack import NotifySlack
 from replicad.client import AsyncClient
 from replicad.client.alert_log import STREAM
 from replicad.client.alerts import STORED_FIELDS
+from  import explanation_of
 from replicad.client.nodes import Nodes
 from replicad.client.read import cursors
 from replicad.errors import CommandRejected, Unavailable
@@ -326,11 +327,11 @@ async def test_no_search_asks_for_hints_which_would_parse_a_flood(
     await watch.post(attack(), attack())
     explanations = []
 
-    def explanation_of(message: Any, earlier: Any, real: Any = cursors.explanation_of) -> Any:
+    def noted(message: Any, earlier: Any) -> Any:
         explanations.append(message)
-        return real(message, earlier)
+        return explanation_of(message, earlier)
 
-    monkeypatch.setattr(cursors, "explanation_of", explanation_of)
+    monkeypatch.setattr(cursors, "explanation_of", noted)
     assert len(await watch.raised()) == 4
     assert len(explanations) > 4
     assert not [hint for explanation in explanations for hint in hints_in(explanation) if hint.code == "unknown_field"]
