@@ -197,7 +197,7 @@ class VerificationError(ReplicadError):
     """A receipt or checkpoint failed verification.
 
     Attributes:
-        check: A stable identifier for the failed check, as listed in docs/reference/receipts.md.
+        check: A stable identifier for the failed check, as listed in docs/use/receipts.md.
         checkpoint: The rejected checkpoint if it was just received from the cluster, otherwise an empty string. Keep it
             as evidence.
     """
@@ -546,7 +546,7 @@ class WriteConcernTimeout(ServiceError):
     """The message is in the master's log, but the write concern was not met before the timeout.
 
     ``offset`` is the record's offset, and ``nodes`` is the number of nodes that have stored it. Replication continues.
-    Until a majority has stored the record, it can be lost if the master changes (docs/understand/semantics.md,
+    Until a majority has stored the record, it can be lost if the master changes (docs/reference/semantics.md,
     "Posting").
     """
 

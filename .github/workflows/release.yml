@@ -1,5 +1,5 @@
 # Build the artifacts for a tag and attach them to a draft release, which a maintainer then publishes.
-# The last three jobs are skipped until the owner enables them; see docs/develop/releasing.md.
+# The last three jobs are skipped until the owner enables them; see docs/internals/releasing.md.
 name: Release
 
 on:

@@ -1,6 +1,6 @@
 ---
 # An example of a job that scrapes a count. Adjust it, and merge it into prometheus.yml; see
-# docs/operate/security-alerts.md.
+# docs/operate/prometheus.md.
 #
 # The values of the "by" fields are copied into Prometheus, outside replicad's access control and retention.
 scrape_configs:

@@ -1,5 +1,5 @@
 ---
-# Prometheus alerting rules for replicad; see docs/operate/alerts.md.
+# Prometheus alerting rules for replicad; see docs/operate/prometheus.md.
 #
 # Scrape each cluster as one job whose name contains "replicad", and label its gateway targets with component="gateway".
 # Scrape the node exporters of auditor and archiver hosts in a second such job, with component="auditor" or "archiver".

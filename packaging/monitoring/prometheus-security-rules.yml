@@ -1,5 +1,5 @@
 ---
-# Optional security alerts for replicad; see docs/operate/security-alerts.md.
+# Optional security alerts for replicad; see docs/operate/prometheus.md.
 #
 # The first three alerts use node metrics. The others watch jobs like the one in prometheus-count-scrape.yml.
 groups:

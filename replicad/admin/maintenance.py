@@ -40,7 +40,7 @@ class Maintenance:
     def can_remove(self, node: str) -> bool:
         """Return whether a majority of voters is in sync both with and without ``node``.
 
-        A membership change requires both majorities; see docs/understand/adr/0023.
+        A membership change requires both majorities; see docs/internals/adr/0023.
         """
         lists = (self.voters, self.voters - {node})
         has_majorities = all(len(voters & self.in_sync) >= commit_quorum(len(voters)) for voters in lists)

@@ -1,4 +1,4 @@
-"""Keep the archive in sync with the log and approve the deletion of archived records (docs/understand/adr/0046).
+"""Keep the archive in sync with the log and approve the deletion of archived records (docs/internals/adr/0046).
 
 The archiver is a consumer whose position marks how much of the log has been archived. When it commits its position, it
 attaches a manifest entry with one file's path and SHA-256 (manifest.py). The files form a chain, each starting where

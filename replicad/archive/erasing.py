@@ -1,4 +1,4 @@
-"""Erase records in archive files (docs/reference/archive.md).
+"""Erase records in archive files (docs/use/archive.md).
 
 The archiver obeys an order only if the log contains it and one of the archiver's own erasure keys has signed it, so
 control of the nodes is not enough to erase archived records. A file is rewritten from its own rows, because the log may

@@ -1,4 +1,4 @@
-"""Archive file paths and footers (docs/reference/formats.md).
+"""Archive file paths and footers (docs/internals/formats.md).
 
     log=CLUSTER-LOGID-HISTORY/day=2026-01-31/00000000000000001000.parquet
 

@@ -118,7 +118,7 @@ class Interrupted(Exception):
 class Failure(Exception):
     """A user-facing error report with its exit code.
 
-    ``code`` and ``name`` are defined in docs/understand/semantics.md. If the error did not come from a node, ``code``
+    ``code`` and ``name`` are defined in docs/reference/semantics.md. If the error did not come from a node, ``code``
     is None and ``name`` is the name of the exit code. ``facts`` holds additional JSON fields, and ``excerpt`` points to
     the error in the user's input.
     """

@@ -1421,7 +1421,7 @@ class AsyncClient:
     ) -> NewMaster:
         """Promote a node in a cluster that has no master. Requires the ``admin`` role.
 
-        The node must collect promises from a quorum of voters (docs/understand/semantics.md). If a promotion is already
+        The node must collect promises from a quorum of voters (docs/reference/semantics.md). If a promotion is already
         in progress on the node, this call waits for its result.
 
         Args:

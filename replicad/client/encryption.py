@@ -3,7 +3,7 @@
 Fernet protects only the payload, so a node could move a ciphertext to another record undetected. To prevent this, the
 client adds a header containing a content tag: an HMAC over the ID, the other headers and the plaintext.
 
-See docs/reference/formats.md for the formats and docs/understand/adr/0022 for the rationale. Keys never appear in
+See docs/internals/formats.md for the formats and docs/internals/adr/0022 for the rationale. Keys never appear in
 errors or reprs.
 """
 
@@ -128,7 +128,7 @@ class Encryption:
         Args:
             message_id: The ID under which the message will be stored.
             payload: The plaintext.
-            headers: The canonically encoded headers (docs/reference/formats.md).
+            headers: The canonically encoded headers (docs/internals/formats.md).
 
         Returns:
             The ciphertext and the encoded headers, including the encryption header.

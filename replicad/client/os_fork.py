@@ -1,7 +1,7 @@
 """Make gRPC safe to use in a process that calls ``os.fork()``. Unrelated to log forks.
 
 gunicorn, Celery and ``multiprocessing`` may fork after the application has used the client library. The measurements in
-docs/understand/adr/0033 lead to three rules:
+docs/internals/adr/0033 lead to three rules:
 
 1. gRPC's fork handlers crash child processes, so this module loads gRPC with them disabled. Import it before gRPC.
 2. A child must not call gRPC if gRPC was running in the parent. It delegates its RPCs to a helper, which is a fresh
@@ -95,7 +95,7 @@ def _load_grpc() -> None:
     if not grpc.__version__.startswith("1.83."):
         # 1.86 does not read it until the core is first initialized. Creating a channel would trigger that, but its
         # threads would force every forked child to use a helper. This private object leaves no threads behind.
-        # See docs/develop/grpcio.md.
+        # See docs/internals/grpcio.md.
         try:
             grpc._cython.cygrpc.CallDetails()
         except AttributeError:  # a later release has removed it

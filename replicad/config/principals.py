@@ -1,7 +1,7 @@
 """Principals and the tokens file parser.
 
 The file is parsed in the same way as the config; see :mod:`replicad.config.sections`. For the roles, see
-docs/understand/adr/0019.
+docs/internals/adr/0019.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Monitor this node's disk, clock and links to its peers (docs/understand/adr/0040).
+"""Monitor this node's disk, clock and links to its peers (docs/internals/adr/0040).
 
 The checks are independent of posts, so an idle cluster still detects faults and clients cannot trigger them:
 

@@ -1,4 +1,4 @@
-"""Open a new epoch on the master (docs/understand/semantics.md, "Who is the master").
+"""Open a new epoch on the master (docs/reference/semantics.md, "Who is the master").
 
 Before it accepts posts, a master must fence off earlier masters and obtain every record that they committed:
 
@@ -11,7 +11,7 @@ Before it accepts posts, a master must fence off earlier masters and obtain ever
    proceeds without its promise. If retention has already deleted the missing records, the master gives up, because only
    a worker can install a log base.
 5. If the log names other voter lists that may still be in force, a majority of each must also promise
-   (docs/understand/adr/0023).
+   (docs/internals/adr/0023).
 6. These nodes respond to a probe (a numbered heartbeat) to show that none has lost its disk since promising.
 7. The master appends the epoch's first record. The epoch is open once a majority of every list has stored it.
 

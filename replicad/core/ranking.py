@@ -3,7 +3,7 @@
 When a master fails, all workers notice at about the same time, and each ranks itself against the others using their
 PreVote replies. The best candidate waits a fraction of a heartbeat. The others wait RANK_DELAY_HEARTBEATS longer, by
 which time they have normally heard from the new master. If two nodes campaign anyway, the only cost is a delay
-(docs/understand/adr/0029).
+(docs/internals/adr/0029).
 
 In a reply, ``granted`` means that the node is not in contact with a master, and ``gave_up`` means that it has a fault
 or recently failed as master.

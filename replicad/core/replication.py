@@ -2,7 +2,7 @@
 
 A worker with a new or restored disk may have forgotten records that it acknowledged and epochs that it promised. It
 receives the log, but does not count toward a majority until the master declares it recovered
-(docs/understand/adr/0030).
+(docs/internals/adr/0030).
 
 A *session* spans one stream to a worker; :mod:`replicad.core.progress` describes its phases. A *probe* is an increasing
 number that is sent in heartbeats and echoed in every Ack. The echo proves that the worker was still following this

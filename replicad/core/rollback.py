@@ -1,4 +1,4 @@
-"""Detect that this node's disk was rolled back, for example to a VM snapshot (docs/understand/adr/0057).
+"""Detect that this node's disk was rolled back, for example to a VM snapshot (docs/internals/adr/0057).
 
 A rolled-back node has forgotten records and promises that it acknowledged. Nothing on its disk reveals this, so
 detection relies on its peers. Each node keeps a rollback counter (``stamp``) that increases every few seconds and,

@@ -1,4 +1,4 @@
-"""Decide when a faulty master should step down despite hearing from a majority (docs/understand/adr/0029).
+"""Decide when a faulty master should step down despite hearing from a majority (docs/internals/adr/0029).
 
 | evidence                          | must persist                       | action                   |
 |-----------------------------------|------------------------------------|--------------------------|

@@ -1,4 +1,4 @@
-"""Decide when a master must step down for lack of progress (docs/understand/adr/0029).
+"""Decide when a master must step down for lack of progress (docs/internals/adr/0029).
 
 | cause    | the master is waiting for          | applies                      |
 |----------|------------------------------------|------------------------------|

@@ -1,4 +1,4 @@
-"""Serve a count as Prometheus metrics (docs/operate/security-alerts.md).
+"""Serve a count as Prometheus metrics (docs/operate/prometheus.md).
 
 Attackers influence field values, so the number and length of labels are limited. Reaching a limit must not disable an
 alert: the total is exact unless ``skip_costly`` is set, and the response reports what was left out.

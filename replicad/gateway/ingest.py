@@ -1,4 +1,4 @@
-"""Log shipper endpoints, which parse and post a request body as it arrives (docs/understand/adr/0044).
+"""Log shipper endpoints, which parse and post a request body as it arrives (docs/internals/adr/0044).
 
 The parsers in :mod:`replicad.ingest` split the body into entries, and delivery.py posts them. Three rules apply:
 

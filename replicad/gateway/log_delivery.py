@@ -1,4 +1,4 @@
-"""Post a file that is uploaded with ``log=``, so that renaming it does not change its IDs (docs/reference/formats.md).
+"""Post a file that is uploaded with ``log=``, so that renaming it does not change its IDs (docs/internals/formats.md).
 
 An entry without an ID of its own is identified by the log's name and by the file's content up to that entry. Lines that
 are appended therefore leave the earlier IDs intact, and a repeated line differs from its first occurrence.

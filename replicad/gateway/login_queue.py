@@ -1,4 +1,4 @@
-"""The queue in which tokens wait for a node to verify them (docs/understand/adr/0034)."""
+"""The queue in which tokens wait for a node to verify them (docs/internals/adr/0034)."""
 
 from __future__ import annotations
 

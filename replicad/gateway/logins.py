@@ -1,4 +1,4 @@
-"""Verify tokens so that failed logins delay only the offending address (docs/understand/adr/0034).
+"""Verify tokens so that failed logins delay only the offending address (docs/internals/adr/0034).
 
 To a node, all gateway clients appear to come from one address. A node delays its responses to invalid tokens, and
 locks out an address that has too many delayed responses pending. A single client guessing tokens could therefore lock

@@ -552,7 +552,7 @@ def no_post_headers(request: web.BaseRequest) -> None:
     """Reject headers that apply only to single-message posts.
 
     Otherwise, a batch sender might assume that its write concern or condition was honored. Idempotency-Key is ignored
-    rather than rejected, because each event has its own ID (see docs/reference/sources.md).
+    rather than rejected, because each event has its own ID (see docs/use/sources.md).
     """
     for name in request.headers:
         if _OURS.match(name):

@@ -1,4 +1,4 @@
-"""Have a node verify signed tokens, without letting invalid ones delay the others (docs/understand/adr/0080).
+"""Have a node verify signed tokens, without letting invalid ones delay the others (docs/internals/adr/0080).
 
 New signed tokens are routine, and must not wait behind forged ones from the same proxy. The gateway therefore remembers
 the keys of those that nodes have accepted. A token that such a key has signed queues by subject, in its issuer's pool.

@@ -1,4 +1,4 @@
-"""The pipeline behind ``replicad-cli import`` (docs/reference/imports.md).
+"""The pipeline behind ``replicad-cli import`` (docs/use/import.md).
 
 An import cannot be undone, so each file is checked in full before any of it is posted. A value is read whole, or the
 file is skipped with a message that quotes the value and names the option that settles it.

@@ -1,4 +1,4 @@
-"""Hash the entries of a file for their IDs (docs/reference/formats.md). These rules must not change.
+"""Hash the entries of a file for their IDs (docs/internals/formats.md). These rules must not change.
 
 An entry without an ID of its own has two hashes. Its *content* depends only on the entry, so it finds the entry in
 whichever file that was imported. Its *chain* covers its log's name and the file up to here, so equal lines of different

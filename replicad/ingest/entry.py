@@ -1,4 +1,4 @@
-"""Convert entries to messages whose IDs are stable across retries (docs/reference/formats.md).
+"""Convert entries to messages whose IDs are stable across retries (docs/internals/formats.md).
 
 Log shippers retry when they receive no response. The cluster deduplicates by ID, so the gateway derives the ID from the
 event, in the form NAME~HASH. NAME is based on the entry's key, which identifies the event within its source. HASH

@@ -1,4 +1,4 @@
-"""Find event boundaries in a request body (docs/reference/formats.md).
+"""Find event boundaries in a request body (docs/internals/formats.md).
 
 In this module, a *frame* holds the bytes of one event, and a *gap* is the padding between frames.
 

@@ -1,4 +1,4 @@
-"""Parse Splunk HTTP Event Collector (HEC) requests (docs/reference/sources.md).
+"""Parse Splunk HTTP Event Collector (HEC) requests (docs/use/sources.md).
 
 batch.py frames the body and selects the keys. On the event endpoint, each of its entries is an *envelope*:
 

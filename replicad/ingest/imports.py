@@ -1,4 +1,4 @@
-"""The requests of ``replicad-cli import``, and the keys of imported entries (docs/reference/formats.md).
+"""The requests of ``replicad-cli import``, and the keys of imported entries (docs/internals/formats.md).
 
 The command has already split, converted and dated the entries, so the gateway only derives their IDs, for which it has
 the key. A request is a sequence of *runs*, which are consecutive entries that share their headers. Each run is a line

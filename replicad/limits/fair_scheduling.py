@@ -11,7 +11,7 @@ Threads are simpler: :class:`FairThreads` limits each caller to one at a time.
 
 The subjects of signed tokens (:mod:`replicad.limits.callers`) take turns within their entry, which is one caller.
 
-See docs/understand/adr/0073.
+See docs/internals/adr/0073.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Retention records and the log base (docs/understand/adr/0047).
+"""Retention records and the log base (docs/internals/adr/0047).
 
 When records expire, the master appends a retention record that advances the start offset. Nodes may then delete
 everything below that offset except for the log base, which consists of:

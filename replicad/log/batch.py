@@ -50,7 +50,7 @@ class Batch:
 
 
 def signed_bytes(batch: Batch, *, cluster: str) -> bytes:
-    """Return the bytes covered by the batch signature (docs/reference/formats.md).
+    """Return the bytes covered by the batch signature (docs/internals/formats.md).
 
     The body is omitted because the root already covers every record. Names are length-prefixed to avoid ambiguity.
     """

@@ -1,4 +1,4 @@
-"""Checkpoints: signed notes that state a log's origin, size and root (docs/reference/formats.md).
+"""Checkpoints: signed notes that state a log's origin, size and root (docs/internals/formats.md).
 
 A note consists of three lines of text, a blank line, and one line per signature. The master signs on behalf of the log,
 and each voter that has stored the records adds a timestamped cosignature under its own name. A policy

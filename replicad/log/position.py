@@ -1,4 +1,4 @@
-"""Position records, which store consumer state in the log itself (docs/reference/formats.md).
+"""Position records, which store consumer state in the log itself (docs/internals/formats.md).
 
 The ID of a position record contains a per-consumer sequence number. Because IDs are unique, posting a record with the
 next number acts as a compare-and-set: if two processes read state 7 and both post state 8, only the first succeeds.

@@ -7,7 +7,7 @@ range, epoch and signer. No changed, missing or surplus record can pass.
 
 For the other batches, only the offsets, epoch and timestamp are compared with the records. Someone who edits their
 roots, signatures or boundaries and corrects the checksums therefore goes unnoticed until another node rejects the
-batch during catch-up or repair. ``all_signatures`` closes that gap (docs/understand/adr/0067).
+batch during catch-up or repair. ``all_signatures`` closes that gap (docs/internals/adr/0067).
 """
 
 from __future__ import annotations

@@ -75,7 +75,7 @@ RESERVED_HEADER_PREFIX = "replicad:"
 #: Identifies the type of an internal record.
 TYPE_HEADER = f"{RESERVED_HEADER_PREFIX}type"
 #: Marks an encrypted payload. The value is "fernet:" followed by a tag derived from the plaintext
-#: (docs/reference/formats.md).
+#: (docs/internals/formats.md).
 ENCRYPTION_HEADER = "replicad:encrypted"
 _ENCRYPTION_VALUE = re.compile(r"fernet:[A-Za-z0-9_-]{43}")
 _RESERVED_HEADER_BYTES = RESERVED_HEADER_PREFIX.encode()

@@ -1,4 +1,4 @@
-"""Record IDs for events that the gateway receives from sources (docs/reference/formats.md).
+"""Record IDs for events that the gateway receives from sources (docs/internals/formats.md).
 
 These IDs have the form ``NAME~HASH``, with a suffix such as ``.1`` for each part of a split event and ``~2`` after a
 conflict. A sender knows only its own event ID, called the *key* here (unrelated to cryptographic keys). NAME depends

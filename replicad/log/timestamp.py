@@ -1,4 +1,4 @@
-"""Timestamp records, which store an outside authority's token for a prefix of the log (docs/reference/formats.md)."""
+"""Timestamp records, which store an outside authority's token for a prefix of the log (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

@@ -2,8 +2,8 @@
 
 An operator may change the configured voters at any time, one node at a time. To avoid losing committed records during
 the change, each epoch's first record stores the master's voter list along with all earlier lists that may still be in
-force. A new master must win a majority in each of these lists. See docs/understand/adr/0023 for the rule and its proof,
-and docs/reference/formats.md for the payload format.
+force. A new master must win a majority in each of these lists. See docs/internals/adr/0023 for the rule and its proof,
+and docs/internals/formats.md for the payload format.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """systemd notifications: readiness, status line, watchdog and timeout extensions.
 
-Messages use the sd_notify(3) protocol through the sdnotify library; docs/understand/adr/0031 explains when each is
+Messages use the sd_notify(3) protocol through the sdnotify library; docs/internals/adr/0031 explains when each is
 sent. Outside systemd, notifications are no-ops.
 """
 

@@ -1,4 +1,4 @@
-"""The search engine and its index, used by nodes, the archive and the auditor. See docs/understand/search.md.
+"""The search engine and its index, used by nodes, the archive and the auditor. See docs/internals/search.md.
 
 :mod:`replicad.query` alone defines whether a record matches. The index only saves work: any record that it does not
 cover, or cannot decide, is read from the log and evaluated.

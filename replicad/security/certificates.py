@@ -3,7 +3,7 @@
 gRPC performs the TLS handshakes, but this module validates the files first. That way, errors can identify the file and
 suggest a remedy, and a node never switches from working files to broken ones. TLS verifies a certificate only during
 the handshake, so this module also checks whether the certificate of an open connection is still trusted
-(docs/understand/adr/0070).
+(docs/internals/adr/0070).
 
 A *chain* is the content of a certificate file: the owner's certificate followed by intermediates. A *path* is the
 verified sequence from that certificate to a CA in the bundle. Errors never contain key material.

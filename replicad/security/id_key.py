@@ -1,4 +1,4 @@
-"""The ID key, a secret that a cluster's gateways use to derive record IDs from events (docs/understand/adr/0044).
+"""The ID key, a secret that a cluster's gateways use to derive record IDs from events (docs/internals/adr/0044).
 
 A log shipper may resend an event to a different gateway. The event is deduplicated only if both gateways derive the
 same ID, so each gateway checks its key against the fingerprint in the nodes' config. Nodes never see the key itself.

@@ -1,7 +1,7 @@
 """Authentication and authorization: tokens, principals and roles.
 
 Principals authenticate with a token or a client certificate. :mod:`replicad.wire.rpcs` lists the roles that each method
-requires, and docs/understand/adr/0019 explains the design.
+requires, and docs/internals/adr/0019 explains the design.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def is_jwt(token: str) -> bool:
 def hash_of(token: str) -> str:
     """Hash a token for the tokens file.
 
-    Plain SHA-256 is sufficient because a token contains 256 random bits (docs/understand/adr/0019).
+    Plain SHA-256 is sufficient because a token contains 256 random bits (docs/internals/adr/0019).
     """
     return f"sha256:{hashlib.sha256(token.encode()).hexdigest()}"
 

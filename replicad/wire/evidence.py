@@ -1,4 +1,4 @@
-"""Evidence files: the records of a query result, each with its receipt (docs/reference/formats.md).
+"""Evidence files: the records of a query result, each with its receipt (docs/internals/formats.md).
 
 A file consists of JSON lines: a header, one entry per record, and a closing count. Two rules keep verification simple:
 

@@ -273,7 +273,7 @@ def _check_headers(headers: Sequence[bytes]) -> None:
             count += times * check_encoded_headers(encoded)
         except ValueError as exc:
             prefix = _message_prefix(headers.index(encoded), len(headers))
-            raise BadRequest(f"{prefix}{exc}; see docs/reference/formats.md") from exc
+            raise BadRequest(f"{prefix}{exc}; see docs/internals/formats.md") from exc
         _check_header_count(count)
 
 

@@ -21,7 +21,7 @@ Pages = dict[Path, str]  # Markdown source by path
 
 HOME = Path("README.md")
 INDEX = Path("docs/README.md")
-DECISIONS = Path("docs/understand/adr")
+DECISIONS = Path("docs/internals/adr")
 _ORPHAN = "---\norphan: true\n---\n"  # tells Sphinx that the page is deliberately not in a toctree
 _PATTERNS = ("*.md", "docs/**/*.md", "benchmarks/*.md", "ansible/*.md", "ansible/*/*.md", "ansible/roles/*/*.md")
 _PICTURES = (".png", ".svg")

@@ -2,7 +2,7 @@
 
 Each round (campaign.py) starts a cluster (cluster.py), runs clients against it (workload.py) and injects faults
 (nemesis.py, rollbacks.py, lasting.py, degraded.py). It then checks the nodes' logs against the responses that the
-clients received (history.py). Requires root. See docs/understand/guarantees.md.
+clients received (history.py). Requires root. See docs/internals/guarantees.md.
 """
 
 from __future__ import annotations

@@ -112,7 +112,7 @@ def test_the_manual_examples_and_setup_page_are_installed(fresh: Host) -> None:
         assert fresh.ssh(f"cat /usr/share/replicad/{file.name}").stdout == file.read_text()
     for page in (
         "README.md",
-        "docs/understand/semantics.md",
+        "docs/reference/semantics.md",
         "docs/operate/disk-space.md",
     ):  # under names by which they are linked
         fresh.ssh(f"test -s /usr/share/doc/replicad/{page}")

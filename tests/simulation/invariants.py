@@ -1,6 +1,6 @@
-"""Check the guarantees in docs/understand/semantics.md after every simulation step.
+"""Check the guarantees in docs/reference/semantics.md after every simulation step.
 
-Numbers in parentheses refer to the invariants in docs/understand/guarantees.md. The checker mirrors every node's
+Numbers in parentheses refer to the invariants in docs/internals/guarantees.md. The checker mirrors every node's
 on-disk log, the committed log and all responses to clients. Checks are incremental, so the cost of a step does not grow
 with the log.
 

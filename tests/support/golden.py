@@ -1,6 +1,6 @@
 """The exact bytes of a reference batch in format version 1. Never edit them: a format change needs a new version.
 
-The values were checked by hand against docs/reference/formats.md. The batch contains three records from two authors,
+The values were checked by hand against docs/internals/formats.md. The batch contains three records from two authors,
 and only the first has headers. The salt bytes count up from 00, and the signing key is the one that
 :func:`tests.support.builders.signer` returns for "n1".
 """

@@ -1,4 +1,4 @@
-"""The preflight rules and the plan of the recover playbook (docs/understand/adr/0030).
+"""The preflight rules and the plan of the recover playbook (docs/internals/adr/0030).
 
 A lost node is replaced in place: it keeps its name and its vote, and gets a new address, new keys and an empty disk.
 The survivors reject the old host's TLS key before the new host starts, so to the cluster this is merely a lost disk.

@@ -1,4 +1,4 @@
-"""The nodes' current and revoked TLS keys, in tls-keys.yml in the fleet directory (docs/understand/adr/0070).
+"""The nodes' current and revoked TLS keys, in tls-keys.yml in the fleet directory (docs/internals/adr/0070).
 
 1. A key is recorded before its certificate is installed, because a lost host cannot be asked for it.
 2. A key is revoked once its node has been removed, or has been seen to serve a different key. New files on disk are not

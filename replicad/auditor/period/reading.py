@@ -2,7 +2,7 @@
 
 Root can append a record today that claims to have arrived last year, so any record may belong to the period. No index
 can say which ones do, because root controls it. A source chooses only where its copy starts and ends, and the report
-states both. See docs/understand/adr/0077.
+states both. See docs/internals/adr/0077.
 """
 
 from __future__ import annotations

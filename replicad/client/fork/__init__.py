@@ -1,1 +1,1 @@
-"""Relay a forked client's RPCs through a helper process (docs/understand/adr/0033)."""
+"""Relay a forked client's RPCs through a helper process (docs/internals/adr/0033)."""

@@ -1,4 +1,4 @@
-// Verify receipts, which prove that a record is in a log (docs/reference/formats.md).
+// Verify receipts, which prove that a record is in a log (docs/internals/formats.md).
 //
 // The policy's keys sign a checkpoint that contains a Merkle root. The receipt's inclusion proof links the record's
 // leaf to that root, and the leaf contains the record's ID, author, timestamp, and payload and header digests.

@@ -1,4 +1,4 @@
-"""Derive the same four fields from the logs of many services (docs/reference/common-fields.md).
+"""Derive the same four fields from the logs of many services (docs/reference/log-formats.md).
 
 The fields have the meaning that the Elastic Common Schema gives them. To support another service, add a row to SOURCES
 and a sample to tests/support/known_sources.py.

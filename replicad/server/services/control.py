@@ -1,4 +1,4 @@
-"""The Promote and Switchover RPCs, which let an operator choose the master (docs/understand/adr/0029).
+"""The Promote and Switchover RPCs, which let an operator choose the master (docs/internals/adr/0029).
 
 Promote is sent to a worker after the master has failed, whereas Switchover is sent to the running master. In both
 cases, the chosen node campaigns for a new epoch. Its state machine is a Master from the start of the campaign, but

@@ -6,7 +6,7 @@ Concurrent posts therefore trickle in and end up in separate batches, and a floo
 Accepting an RPC costs much less than even rejecting it. We therefore keep many accepts outstanding, which moves any
 backlog from gRPC's queue into ours, where addresses and their connections take turns.
 
-This uses grpcio's private API, so a node runs only on releases that we have tested. See docs/develop/grpcio.md.
+This uses grpcio's private API, so a node runs only on releases that we have tested. See docs/internals/grpcio.md.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ one frame per connection that keeps arriving over a slow link.
 A connection that has carried several principals belongs to a gateway or proxy, so it is *shared* and gets no strikes.
 The subjects of one issuer count as one principal here, because they are easy to obtain.
 
-This module performs no I/O. See docs/understand/adr/0073.
+This module performs no I/O. See docs/internals/adr/0073.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Forward public API requests from a worker to the master, using the caller's token (docs/understand/adr/0032).
+"""Forward public API requests from a worker to the master, using the caller's token (docs/internals/adr/0032).
 
 This lets clients connect to any node without knowing which one is the master.
 """

@@ -1,7 +1,7 @@
 """Manage the node's TLS credentials for incoming and outgoing connections, reloading them when the files change.
 
 This module also closes connections that the current CA bundle no longer trusts and warns before the certificate expires
-(docs/understand/adr/0017 and docs/understand/adr/0070).
+(docs/internals/adr/0017 and docs/internals/adr/0070).
 
 An ``Identity`` holds the contents of three files: the certificate, the private key and the CA bundle.
 :mod:`replicad.security.certificates` checks that they are consistent. A node listens on two ports: the mutual TLS port

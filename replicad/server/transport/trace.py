@@ -45,7 +45,7 @@ class Origin(NamedTuple):
 
 
 class Activity(NamedTuple):
-    """An increment to the audit counters, reported by one RPC. See docs/reference/formats.md for the fields."""
+    """An increment to the audit counters, reported by one RPC. See docs/internals/formats.md for the fields."""
 
     method: str
     origin: Origin

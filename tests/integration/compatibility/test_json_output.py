@@ -148,7 +148,7 @@ def _released() -> set[str]:
 @pytest.mark.timeout(300)
 def test_released_fields_are_printed(tmp_path: Path) -> None:
     missing = sorted(_released() - printed_fields(tmp_path))
-    remedy = 'see "Change a stable interface" in docs/develop/changes.md'
+    remedy = 'see "Change a stable interface" in docs/internals/changes.md'
     assert not missing, "\n".join([f"users depend on the following; {remedy}", *missing])
 
 

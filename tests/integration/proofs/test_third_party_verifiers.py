@@ -75,10 +75,10 @@ func main() {
 
 @pytest.fixture
 def tools(tmp_path: Path) -> Path:
-    """A directory with the Go program of docs/reference/receipts.md, built with its command, and the two above."""
+    """A directory with the Go program of docs/use/receipts.md, built with its command, and the two above."""
     if not (shutil.which("npm") and Path("/usr/share/gocode/src/golang.org/x/mod").exists()):
         pytest.skip("install npm and golang-golang-x-mod-dev")
-    page = (ROOT / "docs/reference/receipts.md").read_text()
+    page = (ROOT / "docs/use/receipts.md").read_text()
     [program], [build] = re.findall(r"```go\n(.*?)```", page, re.DOTALL), re.findall(r"GO111MODULE=.*", page)
     for name, text in {"verify.go": program, "consistency.go": CONSISTENCY, "sigstore.cjs": WITH_SIGSTORE}.items():
         (tmp_path / name).write_text(text)

@@ -59,7 +59,7 @@ def test_each_key_decrypts_and_a_record_without_a_matching_key_is_unchanged() ->
 
 
 def test_the_content_tag_matches_the_documented_format() -> None:
-    """docs/reference/formats.md, worked out by hand: HKDF is RFC 5869 with no salt."""
+    """docs/internals/formats.md, worked out by hand: HKDF is RFC 5869 with no salt."""
     extracted = hmac.digest(bytes(32), urlsafe_b64decode(NEW), hashlib.sha256)
     tag_key = hmac.digest(extracted, b"replicad content tag v1\x01", hashlib.sha256)
     headers = encode_headers({"kind": "x"})

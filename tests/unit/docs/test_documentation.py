@@ -99,7 +99,7 @@ def parse_command(arguments: list[str]) -> None:
 
 
 def test_the_table_of_codes_matches_the_errors() -> None:
-    table = rows("docs/understand/semantics.md", "Code")
+    table = rows("docs/reference/semantics.md", "Code")
     documented = {(row[0], row[1].split()[0], row[2], row[3]) for row in table if row[2] != "OK"}
     assert documented == {
         (str(error.code), error.name, error.grpc_status, error.applied.value) for error in SERVICE_ERRORS.values()
@@ -107,10 +107,10 @@ def test_the_table_of_codes_matches_the_errors() -> None:
 
 
 def test_the_leaf_length_matches_the_formats_page() -> None:
-    sizes = [row[0] for row in rows("docs/reference/formats.md", "Bytes")]
+    sizes = [row[0] for row in rows("docs/internals/formats.md", "Bytes")]
     fixed = sizes[: sizes.index("1-193")]
     assert sum(int(size) for size in fixed) == LEAF_HEAD.size
-    assert f"The fixed-size fields total {LEAF_HEAD.size} bytes" in (ROOT / "docs/reference/formats.md").read_text()
+    assert f"The fixed-size fields total {LEAF_HEAD.size} bytes" in (ROOT / "docs/internals/formats.md").read_text()
 
 
 @pytest.mark.parametrize("page", PAGES, ids=lambda page: str(page.relative_to(ROOT)))
@@ -131,12 +131,12 @@ def anchors(page: Path) -> list[str]:
 
 
 def test_every_decision_is_in_the_list_of_decisions() -> None:
-    decisions = {path.name for path in ROOT.glob("docs/understand/adr/[0-9]*.md")}
-    assert decisions == set(re.findall(r"\((\d{4}-[^)]+)\)", (ROOT / "docs/understand/adr/README.md").read_text()))
+    decisions = {path.name for path in ROOT.glob("docs/internals/adr/[0-9]*.md")}
+    assert decisions == set(re.findall(r"\((\d{4}-[^)]+)\)", (ROOT / "docs/internals/adr/README.md").read_text()))
 
 
 def test_every_cited_decision_exists() -> None:
-    numbers = {path.name[:4] for path in ROOT.glob("docs/understand/adr/[0-9]*.md")}
+    numbers = {path.name[:4] for path in ROOT.glob("docs/internals/adr/[0-9]*.md")}
     directories = ("ansible", "benchmarks", "docs", "packaging", "proto", "replicad", "scripts", "tests")
     files = [*ROOT.glob("*.*"), *(file for name in directories for file in (ROOT / name).rglob("*"))]
     dangling = [

@@ -1,4 +1,4 @@
-"""Check that docs/understand/guarantees.md cites existing tests and invariants, and a test for every guarantee."""
+"""Check that docs/internals/guarantees.md cites existing tests and invariants, and a test for every guarantee."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from tests.support.citations import functions_in
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = (ROOT / "docs/understand/guarantees.md").read_text()
+PAGE = (ROOT / "docs/internals/guarantees.md").read_text()
 NAMED = sorted(set(re.findall(r"`([\w/]+\.py::\w+)`", PAGE)))
 _TABLES = PAGE.partition("\n## ")[2]
 ROWS = [line for line in _TABLES.splitlines() if line.startswith("| ") and not line.startswith("| Guarantee |")]

@@ -35,13 +35,13 @@ components:
 
 def test_released_interfaces_are_unchanged() -> None:
     broken = sorted(interfaces.released() - interfaces.current())
-    remedy = 'see "Change a stable interface" in docs/develop/changes.md'
+    remedy = 'see "Change a stable interface" in docs/internals/changes.md'
     assert not broken, "\n".join([f"users depend on the following; {remedy}", *broken])
 
 
 def test_newest_release_has_been_recorded() -> None:
     [newest, *_] = re.findall(r"(?m)^## \[(\d+\.\d+)\.\d+\] - \d", (ROOT / "CHANGELOG.md").read_text())
-    assert (ROOT / f"tests/vectors/release-{newest}/cluster.tar.gz").exists(), "see docs/develop/releasing.md"
+    assert (ROOT / f"tests/vectors/release-{newest}/cluster.tar.gz").exists(), "see docs/internals/releasing.md"
 
 
 @pytest.mark.parametrize(

@@ -10,7 +10,7 @@ import pytest
 from tests.support.citations import functions_in
 
 ROOT = Path(__file__).resolve().parents[3]
-PAGE = (ROOT / "docs/understand/threat-model.md").read_text()
+PAGE = (ROOT / "docs/internals/threat-model.md").read_text()
 NAMED = sorted(set(re.findall(r"`([\w/]+\.py::\w+)`", PAGE)))
 ROWS = [line for line in PAGE.splitlines() if line.startswith("| ") and not line.startswith("| Attack |")]
 

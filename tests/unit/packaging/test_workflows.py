@@ -45,7 +45,7 @@ def test_publishing_is_off_by_default_and_nothing_depends_on_it() -> None:
     assert publishers == {"pypi", "images", "site"}
     for name in publishers:
         [variable] = re.findall(r"^vars\.(\w+) == 'true'", jobs[name]["if"])
-        assert f"`{variable}`" in (ROOT / "docs/develop/releasing.md").read_text()
+        assert f"`{variable}`" in (ROOT / "docs/internals/releasing.md").read_text()
         assert not any(name in job.get("needs", ()) for job in jobs.values())
 
 

@@ -25,7 +25,7 @@ argument_specs:
       replicad_voter:
         description: >-
           Whether the node counts toward a majority. A non-voter still replicates the log and serves reads. Before
-          changing this, see "Changing the nodes" in docs/understand/semantics.md.
+          changing this, see "Changing the nodes" in docs/reference/semantics.md.
         type: bool
         default: true
       replicad_priority:

@@ -1,4 +1,4 @@
-"""Encode audit events for delivery to the master and convert them to messages (docs/reference/formats.md)."""
+"""Encode audit events for delivery to the master and convert them to messages (docs/internals/formats.md)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Aggregate read activity into the entries of a "read" audit record (docs/reference/formats.md).
+"""Aggregate read activity into the entries of a "read" audit record (docs/internals/formats.md).
 
 Clients control most of an entry's content, such as the search filter, so its fields are limited in size.
 """

@@ -1,4 +1,4 @@
-"""Generate audit events (docs/operate/audit.md, docs/understand/adr/0037).
+"""Generate audit events (docs/operate/audit.md, docs/internals/adr/0037).
 
 Callers never wait for I/O, because events are queued and later sent by :mod:`replicad.server.services.audit.service`. A
 *kind* is one of the values in the ``audit.events`` setting, such as "tokens".

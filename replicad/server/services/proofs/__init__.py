@@ -1,4 +1,4 @@
-"""Checkpoints, cosignatures and receipts (docs/understand/adr/0043).
+"""Checkpoints, cosignatures and receipts (docs/internals/adr/0043).
 
 The master signs a checkpoint on behalf of the log, and each voter with the same committed records adds a cosignature. A
 receipt proves that a record is included in such a checkpoint.

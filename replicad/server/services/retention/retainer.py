@@ -1,4 +1,4 @@
-"""Delete expired records (docs/understand/adr/0047). This runs on every node.
+"""Delete expired records (docs/internals/adr/0047). This runs on every node.
 
 1. Each node determines which records have expired using its own config and clock (ages.py, clock_watch.py). To do so,
    it stores an hourly mark of its time and commit size.
