@@ -76,7 +76,7 @@ class Tuning:
     read_bytes: int = 1 << 20
     #: How long a read waits for a required record, and for a majority to confirm the master.
     read_wait_s: float = 30.0
-    #: How long a confirmed read waits for the master and its majority. Clients allow more for an attempt by default.
+    #: How long a confirmed read waits for a silent master or majority. Clients allow more for an attempt by default.
     confirm_s: float = 2.0
     #: How long a worker then waits for the records, before it leaves the read to the master.
     catch_up_wait_s: float = 0.5

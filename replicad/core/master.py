@@ -366,6 +366,11 @@ class Master:
         return 1 + sum(worker.is_reachable for worker in self._replication.voting)
 
     @property
+    def majority_heard_at(self) -> float:
+        """The latest time since which a majority of the voters has been in contact."""
+        return self._replication.majority_heard_at()
+
+    @property
     def obstacle(self) -> Obstacle | None:
         """Why a post with the default write concern cannot currently commit, or None if it can.
 

@@ -81,10 +81,10 @@ class Replication:
         return is_voter and self.settings.commit_quorum <= 2
 
     def majority_heard_at(self) -> float:
-        """Return the time of the last contact with a majority of voters. The cluster must have at least two voters."""
+        """Return the time of the last contact with a majority of voters, or infinity if this node is one."""
         latest_first = sorted((worker.heard_at for worker in self.voting), reverse=True)
         needed_workers = self.settings.commit_quorum - 1  # this node completes the majority
-        return latest_first[needed_workers - 1]
+        return latest_first[needed_workers - 1] if needed_workers else NEVER
 
     # --- progress ----------------------------------------------------------------------------------
 

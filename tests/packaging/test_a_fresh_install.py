@@ -22,7 +22,8 @@ IMPORT_ALL = (
     "import importlib, pkgutil, replicad;"
     "names = [found.name for found in pkgutil.walk_packages(replicad.__path__, 'replicad.')];"
     "names = [name for name in names if not name.endswith('__main__')];"
-    "optional = ('replicad.archive.spark', 'replicad.testing');"  # Spark and pytest are not bundled
+    # Spark, pySigma and pytest are not bundled.
+    "optional = ('replicad.archive.spark', 'replicad.rules.conversion', 'replicad.testing');"
     "[importlib.import_module(name) for name in names if name not in optional];"
     "print(*names)"
 )

@@ -23,7 +23,7 @@ from tests.integration.compatibility.record import VECTORS
 from tests.integration.compatibility.test_releases import CONFIG, Release
 
 RELEASED = VECTORS / "json_fields.txt"
-#: These need a failure, a gateway, a system user or a config change, never exit, or print no JSON.
+#: These need a failure, a gateway, a system user, an extra or a config change, never exit, or print no fixed fields.
 NOT_RUN = {
     "replicad-cli bundle install",
     "replicad-cli completion",
@@ -36,6 +36,8 @@ NOT_RUN = {
     "replicad-cli quarantine resubmit",
     "replicad-cli quarantine show",
     "replicad-cli reset",
+    "replicad-cli rules convert",
+    "replicad-cli rules starter",
     "replicad-cli seed",
     "replicad-cli tail",
 }
@@ -98,10 +100,11 @@ def _make_credentials(commands: Commands) -> None:
     run("replicad-cli bundle create", "127.0.0.1 --cluster=prod --dir=bundles")
 
 
-def _use_cluster(commands: Commands) -> None:
+def _use_cluster(commands: Commands, release: Release) -> None:
     run = commands.run
     run("replicad-cli post", """--id=paid --write-concern=all '{"action": "pay", "amount": 5}'""")
     run("replicad-cli outcome", "paid")
+    _use_rules(commands, release)
     run("replicad-cli list", "--include-system --level=linearizable")
     run("replicad-cli list", "action:refund --fields=action")
     run("replicad-cli count", "action:pay --by=action --sum=amount")
@@ -124,6 +127,18 @@ def _use_cluster(commands: Commands) -> None:
     run("replicad-cli keys rotate prepare", CONFIG)
 
 
+def _use_rules(commands: Commands, release: Release) -> None:
+    run = commands.run
+    (release.directory / "rules.yaml").write_text("rules: {payment: {query: 'action:pay', show: [amount]}}")
+    run("replicad-cli rules test", "rules.yaml")
+    run("replicad-cli rules run", "rules.yaml --from=start")
+    alert, *_ = run("replicad-cli alerts")
+    run("replicad-cli alerts ack", f"{alert['offset']} approved")
+    run("replicad-cli alerts", "--all")
+    run("replicad-cli alerts sign", "yesterday reviewed")
+    run("replicad-cli alerts report", "--since=2d")
+
+
 def printed_fields(directory: Path) -> set[str]:
     """Run the commands in ``directory``, and return a line for each field that they print."""
     release = Release("0.7", directory)
@@ -131,7 +146,7 @@ def printed_fields(directory: Path) -> set[str]:
     _use_files(commands, release)
     _make_credentials(commands)
     with release.running():
-        _use_cluster(commands)
+        _use_cluster(commands, release)
     commands.run("replicad-cli rebuild", CONFIG)
     shutil.rmtree(release.cluster.master.data_dir)
     commands.run("replicad-cli init", CONFIG)

@@ -14,7 +14,7 @@ from replicad.config.sections import keys_of
 from replicad.process.events import EVENTS
 from tests.support.programs import ROOT
 from tests.support.prometheus import RULES, SECURITY_RULES
-from tests.unit.docs.test_documentation import parse_command, rows
+from tests.unit.docs.test_documentation import parse_command
 
 HERE = Path(__file__).parent
 
@@ -70,9 +70,9 @@ def test_every_alert_starts_with_a_command_and_uses_only_existing_names(name: st
     assert all((ROOT / f"ansible/playbooks/{each}.yml").exists() for each in re.findall(r"(\w+) playbook", advice))
 
 
-@pytest.mark.parametrize(("page", "file"), [("alerts.md", RULES), ("security-alerts.md", SECURITY_RULES)])
-def test_the_page_lists_the_alerts_as_they_are(page: str, file: Path) -> None:
-    documented = [(row[0], row[1], row[2]) for row in rows(f"docs/operate/{page}", "Alert")]
+def test_the_page_lists_the_alerts_as_they_are() -> None:
+    page = (ROOT / "docs/operate/prometheus.md").read_text()
+    documented = re.findall(r"(?m)^\| (`Replicad\w+`) \| (\w+) \| (\w+) \|", page)
     assert documented == [
-        (f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in alerts_in(file).items()
+        (f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in ALERTS.items()
     ]

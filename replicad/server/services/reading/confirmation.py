@@ -79,7 +79,19 @@ class ConfirmationService(Service):
         if master.reachable < master.settings.commit_quorum:
             raise Unavailable(f"{self._node.config.node} cannot reach a majority of the voters")
         size = master.log.commit_size
-        await self._runtime.confirm_master(self._node.tuning.confirm_s, follower=follower, epoch=epoch)
+        tuning = self._node.tuning
+        loop = asyncio.get_running_loop()
+        confirming = loop.create_task(self._runtime.confirm_master(tuning.read_wait_s, follower=follower, epoch=epoch))
+        try:
+            # A busy master is slow to see the responses. A retry would be just as slow, so only silence ends the wait.
+            while not confirming.done():
+                waiting_since = loop.time()
+                await asyncio.wait([confirming], timeout=tuning.confirm_s)
+                if not confirming.done() and master.majority_heard_at < waiting_since:
+                    raise Unavailable(f"a majority of the voters has not responded for {tuning.confirm_s:g} s")
+            confirming.result()
+        finally:
+            confirming.cancel()
         return size
 
     async def _size_on_worker(self, worker: Worker) -> int:
