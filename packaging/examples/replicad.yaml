@@ -108,10 +108,6 @@ allow_anonymous: false
 # all nodes. Keep retired keys in the list. If it is empty, no record can be erased. Default: [].
 #erasure_keys: []
 
-# Deprecated: the order file of release 0.6. Remove this setting once you have signed its orders with
-# `replicad-cli erase --orders`. Default: none.
-#erasures_file: /etc/replicad/erasures.jsonl
-
 # The fingerprint of the gateways' ID key, as printed by `replicad-cli keys generate-id`. Must be the same on all nodes.
 # A gateway whose key does not match responds to sources with 503. Events that are resent after a key change are stored
 # twice. Default: none.

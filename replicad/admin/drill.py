@@ -18,7 +18,6 @@ from replicad.log.public_key import parse_vkey
 from replicad.process.termination import unwinding_on_termination
 from replicad.progress import ReportProgress
 from replicad.security.keyring import keys_by_node, node_key
-from replicad.security.order_files import order_book_of
 from replicad.storage.bootstrap import new_log_id
 from replicad.storage.draft import check_free_space
 from replicad.storage.restore import NewLog, check_source, last_time_ms, restore
@@ -84,12 +83,10 @@ def drill_keyring(
     keys = keys_by_node(config) if config else {}
     for line in node_keys:
         keys.setdefault(parse_vkey(line).name, []).append(node_key(line))
-    legacy: Sequence[Order] = ()
     if config:
         erasure_keys = [*erasure_keys, *config.erasure_keys]
-        legacy = order_book_of(config).legacy
     keyring = Keyring(keys) if keys else NoKeyring()
-    return keyring.with_order_book(OrderBook(ErasureKeys(cluster, erasure_keys), legacy=legacy))
+    return keyring.with_order_book(OrderBook(ErasureKeys(cluster, erasure_keys)))
 
 
 @contextmanager

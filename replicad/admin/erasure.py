@@ -121,7 +121,7 @@ class Terms:
             match = replace(match, since_ms=0, until_ms=MAX_INT64)
         self._condition = condition_of(replace(match, include_system=True))
         for leaf in leaves_of(self._condition):
-            # In release 0.6, this form compared the whole value, so an old command would now erase more records.
+            # This form looks like a comparison of the whole value, but would erase far more records.
             if isinstance(leaf, HasValue) and isinstance(leaf.test, ContainsWords):
                 raise BadRequest(
                     f'erase does not match words in {leaf.field}; write {leaf.field}:="the whole value", which is '

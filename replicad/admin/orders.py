@@ -81,7 +81,7 @@ def check_trusted(nodes: Survey, orders: Sequence[Order]) -> None:
             remedy = "add the public key to erasure_keys on every node, and reload the nodes"
         elif not key_ids:
             text = "the orders are not signed"
-            remedy = "if they are your own, for example from release 0.6, pass --signing-key"
+            remedy = "if they are your own, pass --signing-key"
         else:
             text = f"{status.node} does not accept the signature by key {key_ids} for cluster {status.cluster}"
             remedy = "check that this is the right cluster, and that the public key is in erasure_keys on every node"

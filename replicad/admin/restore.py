@@ -122,8 +122,8 @@ def check_orders(
         raise CommandRejected(
             f"Nothing was restored: no key in erasure_keys has signed {count_text(len(untrusted), 'saved order')} for "
             f"cluster {config.cluster}, so the erased content would return",
-            remedy="add the public key to erasure_keys; if the orders are not yours, or you will sign them after the "
-            "restore, pass --skip-untrusted-orders",
+            remedy="add the public key to erasure_keys, and sign any unsigned orders with `replicad-cli migrate`; if "
+            "the orders are not yours, pass --skip-untrusted-orders",
             exit_code=ExitCode.CONFIG,
         )
 

@@ -17,11 +17,11 @@ from replicad.client import AsyncClient, Posted, Record
 from replicad.client.streams import require_all_streams
 from replicad.config.model import Config
 from replicad.config.role import Role
-from replicad.errors import DataDirectoryError, Erased, IdConflict, TooLarge
-from replicad.log.erasure import Orders
+from replicad.errors import CorruptionError, DataDirectoryError, Erased, IdConflict, OffsetExpired, TooLarge
+from replicad.log.erasure import Order, Orders
 from replicad.log.record import decode_headers, encode_headers, resubmitted_headers
-from replicad.security.order_files import order_book_of
 from replicad.storage.data_dir import open_log
+from replicad.storage.erasure import logged_orders
 from replicad.wire import rpcs
 
 CONCURRENT_POSTS = 512  # the client combines these into a few frames
@@ -46,9 +46,11 @@ class Repost(NamedTuple):
 
 def known_orders(config: Config) -> Orders:
     """Return the local node's erasure orders, whether or not they are committed or trusted."""
-    orders = list(order_book_of(config).legacy)
+    orders: list[Order] = []
     with suppress(DataDirectoryError), open_log(Path(config.data_dir)) as log:  # the log may have been moved away
         orders += log.stored_orders()
+        with suppress(CorruptionError, OffsetExpired):  # only unsigned orders exist nowhere but in the log
+            orders += logged_orders(log, size=log.commit_size()).orders
     return Orders(orders)
 
 

@@ -18,7 +18,7 @@ from replicad.errors import VerificationError
 from replicad.log.checkpoint import Consistency, from_base64, parse_consistency, to_base64
 
 FORMAT = 1
-ERASED_FORMAT = 2  # for files with erased records, which release 0.5 would otherwise report as tampered with
+ERASED_FORMAT = 2  # for files with erased records
 #: Holds the erasure orders (orders.py), and an empty marker for each file with erasure records, so that those can be
 #: found without reading every file.
 MARKERS = "_erasures/"

@@ -179,7 +179,7 @@ class ArchiveReader:
         return [file for name, entry in self._entries.items() if name.cluster == cluster for file in entry.files]
 
     def book_of(self, cluster: str, orders: Iterable[Order]) -> OrderBook:
-        return OrderBook(ErasureKeys(cluster, self.options.erasure_keys), orders, legacy=self.options.legacy_orders)
+        return OrderBook(ErasureKeys(cluster, self.options.erasure_keys), orders)
 
     def signed_by_other_keys(self, cluster: str, archive: Archive) -> list[Order]:
         """If erasure keys were supplied, return the orders that only other keys have signed, such as a thief's."""

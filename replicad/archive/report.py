@@ -25,16 +25,9 @@ from replicad.archive.verify import (
 from replicad.log.checkpoint import cluster_of
 from replicad.log.erasure import Erasure
 from replicad.progress import Console
-from replicad.text.human import (
-    cosigners_fields,
-    cosigners_text,
-    count_text,
-    erasure_fields,
-    erasure_text,
-    escape_text,
-    second_text,
-)
+from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.json_text import time_text
+from replicad.text.proofs import cosigners_fields, cosigners_text, erasure_fields, erasure_text
 
 SHOWN_PROBLEMS = 20
 

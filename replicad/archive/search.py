@@ -23,6 +23,7 @@ from replicad.archive.target import Target
 from replicad.archive.tasks import Runner, Segment, Visitor, run_locally
 from replicad.archive.verify import VerifyOptions
 from replicad.client import hints
+from replicad.client.explanation import Explanation, explanation_of, unknown_field_hint, with_hints
 from replicad.client.read.counting import MAX_VALUE_CHARS, Counts, CountTotals, Selection
 from replicad.log.erasure import Order, Orders
 from replicad.log.receipt import RecordProof
@@ -146,10 +147,10 @@ class ArchiveSearch:
         for coverage in self.coverages:
             yield from self._spool.findings(coverage.history, newest_first=newest_first)
 
-    def explanation(self) -> hints.Explanation:
+    def explanation(self) -> Explanation:
         """Return the canonical query, and the hints about what the result may be missing."""
         message = self._scan.explanation()
-        added = [hints.unknown_field_hint(field, which="searched") for field in message.unknown_fields]
+        added = [unknown_field_hint(field, which="searched") for field in message.unknown_fields]
         message.ClearField("unknown_fields")
         for history, ends_early, _ in self.coverages:
             if ends_early:
@@ -159,9 +160,9 @@ class ArchiveSearch:
                 end = "too soon to confirm that it covers the period" if is_dated_later else f"at {time}"
                 text = f"the archive of {cluster} ends {end}; for records from offset {history.size}, search the nodes"
                 added.append(HintCode.ARCHIVE_ENDS.hint(text, cluster=cluster, size=history.size, time=time))
-        explanation = hints.with_hints(hints.explanation_of(message), added)
+        explanation = with_hints(explanation_of(message), added)
         further = hints.result_hints(self._plan.request.filter, explanation, self._probe, is_empty=not self.total)
-        return hints.with_hints(explanation, asyncio.run(further))
+        return with_hints(explanation, asyncio.run(further))
 
     async def _probe(self, match: Filter) -> bool | None:
         """Answer a probe from what the scan has observed, because another pass would take as long as the search."""

@@ -16,7 +16,6 @@ from replicad.client import Client, Consumer, archiving
 from replicad.client.retry import may_retry
 from replicad.client.streams import require_all_streams
 from replicad.errors import OffsetExpired, PeerError, ServiceError, TargetError
-from replicad.log.erasure import Order
 from replicad.log.order_book import ErasureKeys, OrderBook
 from replicad.net.backoff import backoff_s
 from replicad.process.systemd import STATUS_S, Notifier
@@ -42,7 +41,6 @@ class ArchiveService:
         once: Whether to return after archiving the records that exist at startup.
         every_s: How long a record may be pending before a file is written.
         erasure_keys: The public keys whose erasure orders are obeyed.
-        legacy_orders: The orders in the order file of release 0.6, which are obeyed without a signature.
         retry_s: The initial retry delay.
     """
 
@@ -56,7 +54,6 @@ class ArchiveService:
         once: bool,
         every_s: float,
         erasure_keys: Sequence[str] = (),
-        legacy_orders: Sequence[Order] = (),
         retry_s: float = RETRY_S,
     ) -> None:
         self._client = client
@@ -72,10 +69,10 @@ class ArchiveService:
             target,
             consumer,
             self._printer,
-            configured=lambda cluster: OrderBook(ErasureKeys(cluster, erasure_keys), legacy=legacy_orders),
+            configured=lambda cluster: OrderBook(ErasureKeys(cluster, erasure_keys)),
         )
         self._target = target
-        self._may_erase = bool(erasure_keys or legacy_orders)
+        self._may_erase = bool(erasure_keys)
         self._is_prepared = False
 
     def run(self) -> None:
@@ -117,7 +114,7 @@ class ArchiveService:
     def _report(self, error: str) -> None:
         if self._once:  # the master would expect further reports
             return
-        # Archiving must not depend on this. A master of release 0.8 rejects reports, and a newer one notices the lack.
+        # Archiving must not depend on this. The master notices if reports stay away.
         with suppress(ServiceError, PeerError):
             archiving.report_archiver(self._client, self._name, error=error)
 

@@ -36,7 +36,6 @@ class VerifyOptions:
     all_signatures: bool = False  # otherwise only those of the anchors; see replicad.log.range_check
     erasure_keys: Sequence[str] = ()
     has_no_erasure_key: bool = False  # the user says that the cluster has none, so no order can be genuine
-    legacy_orders: Sequence[Order] = ()  # trusted without a signature
     origins: Sequence[str] = ()  # the origins that the policies cover
     kept: Mapping[str, Checkpoint] = field(default_factory=dict)  # the user's saved checkpoints, by file name
     consumer: str = "archive"  # the consumer whose position records contain the manifest entries

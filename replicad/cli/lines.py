@@ -14,8 +14,8 @@ import os
 import stat
 import sys
 import time
-from collections.abc import Callable, Mapping, Sequence
-from contextlib import AbstractContextManager, ExitStack, nullcontext
+from collections.abc import Mapping, Sequence
+from contextlib import ExitStack, closing
 from dataclasses import replace
 from functools import partial
 
@@ -26,12 +26,13 @@ from replicad.cli.errors import RAISE_LIMIT, Failure, Interrupted, input_failure
 from replicad.cli.options import Session
 from replicad.cli.output import Output, posted_json
 from replicad.client import AsyncClient, Encryption
-from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.ids import LineIds, TextIds
 from replicad.client.lines.posting import LineCounts, LinePoster
 from replicad.client.lines.reading import UnreadableInput
 from replicad.errors import Applied, BadRequest, Erased, ErrorVariant, IdConflict, ServiceError, TooLarge
 from replicad.log.streams import stream_of
+from replicad.progress import Progress
+from replicad.query.line_defaults import LineDefaults
 from replicad.text.human import count_text
 
 DELAY_NOTE_S = DEFAULT_TIMEOUT_S  # notify the user when lines have been pending this long
@@ -77,7 +78,8 @@ def post_lines(
 
     On error, raises a Failure that reports which lines were confirmed and how to resume.
     """
-    is_file = stat.S_ISREG(os.fstat(descriptor).st_mode)
+    status = os.fstat(descriptor)
+    is_file = stat.S_ISREG(status.st_mode)
     if timeout_s is None:
         timeout_s = file_timeout_s if is_file else math.inf
     output = Output(session)
@@ -91,12 +93,14 @@ def post_lines(
         on_taken_ids=on_taken_ids,
     )
     delay_reporter = _DelayReporter(poster, output, after_s=delay_note_s)
+    # A pipe may never end, so its progress would fill a service's log. It would also disturb a user who types lines.
+    is_watched = sys.stderr is not None and sys.stderr.isatty() and not os.isatty(descriptor)
     started = time.monotonic()
 
     async def post_and_report() -> None:
         async with make_client(session, timeout_s=timeout_s, encryption=encryption) as client:
             with ExitStack() as stack:
-                show_progress = stack.enter_context(_progress_bar(session, descriptor))
+                progress = stack.enter_context(closing(output.progress_line()))
                 if timeout_s == math.inf:
                     watcher = asyncio.create_task(delay_reporter.watch(client))
                     stack.callback(watcher.cancel)
@@ -104,8 +108,10 @@ def post_lines(
                     delay_reporter.on_response()
                     if session.json:
                         output.write(posted_json(results), flush=True)
-                    if show_progress is not None:
-                        show_progress(poster.counts.confirmed, poster.counts.confirmed_bytes)
+                    if is_file:
+                        progress.show(Progress("posting", poster.counts.confirmed_bytes, status.st_size, unit=""))
+                    elif is_watched:
+                        progress.show(Progress("posting", poster.counts.confirmed, unit="lines"))
 
     try:
         run_until_signal(post_and_report())
@@ -124,18 +130,6 @@ def post_lines(
             output.note(f"split {count_text(poster.counts.split, 'line')} longer than --line-max")
     if not session.json:
         output.show_completed(_summary(poster.counts, time.monotonic() - started), {})
-
-
-def _progress_bar(session: Session, descriptor: int) -> AbstractContextManager[Callable[[int, int], None] | None]:
-    """Return a context manager that shows a progress bar.
-
-    No bar is shown if the output format is JSON, standard error is not a terminal, or the user is typing the input.
-    """
-    if session.json or not sys.stderr.isatty() or os.isatty(descriptor):
-        return nullcontext()
-    from replicad.cli.progress import line_progress  # noqa: PLC0415 - importing rich takes 50 ms
-
-    return line_progress(descriptor)
 
 
 class _DelayReporter:

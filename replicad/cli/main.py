@@ -86,6 +86,7 @@ SECTIONS: dict[str, dict[str, Listed]] = {
         "seed": Listed("seed", "Copy a running node's log and search index to a new or wiped node."),
         "rebuild": Listed("rebuild", "Rebuild a corrupt log using records from other nodes."),
         "reset": Listed("reset", "Abandon this node's history and adopt another node's."),
+        "migrate": Listed("migrate", "Sign the erasure orders of release 0.6."),
         "quarantine": Listed("quarantine", "List, show and resubmit quarantined records."),
     },
     "Credentials": {

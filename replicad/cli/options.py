@@ -397,7 +397,7 @@ def stream_filter(ctx: click.Context, parameter: click.Parameter, patterns: tupl
 
 
 def line_default_options(function: _Function) -> _Function:
-    """Add --timezone, --year and --program; see :class:`replicad.client.lines.defaults.LineDefaults`."""
+    """Add --timezone, --year and --program; see :class:`replicad.query.line_defaults.LineDefaults`."""
     options = (
         click.option(
             "--timezone",

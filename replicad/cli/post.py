@@ -42,11 +42,11 @@ from replicad.cli.output import Output, posted_fields, posted_text
 from replicad.cli.proofs import cosigners_option
 from replicad.client import Encryption, Posted
 from replicad.client.ids import PROCESS_IDS
-from replicad.client.lines.defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.client.lines.ids import TextIds
 from replicad.errors import ExitCode, NotFound, ReplicadError, ServiceError, TooLarge, VerificationError
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.streams import id_in_stream
+from replicad.query.line_defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.security import fernet_keys
 
 

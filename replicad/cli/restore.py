@@ -267,7 +267,7 @@ def _orders_summary(
         output.note(
             f"skipped {count_text(len(skipped), 'erasure order')} that no key in erasure_keys has signed for cluster "
             f"{config.cluster}, so the content may have returned; correct erasure_keys, start the nodes and run "
-            "`replicad-cli erase --orders FILE`, adding `--signing-key KEY --sign-new` for orders from release 0.6"
+            "`replicad-cli erase --orders FILE`"
         )
     lines = []
     if book.pending:

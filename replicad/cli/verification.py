@@ -21,7 +21,8 @@ from replicad.log.checkpoint import cluster_of
 from replicad.log.order_book import parse_erasure_key
 from replicad.log.policy import OUTDATED, Policy
 from replicad.storage.trust_anchors import TRUNCATED, TrustAnchors
-from replicad.text.human import cosigners_fields, cosigners_text, count_text, second_text
+from replicad.text.human import count_text, second_text
+from replicad.text.proofs import cosigners_fields, cosigners_text
 
 if TYPE_CHECKING:  # replicad-archive must start without the storage libraries
     from replicad.storage.verify import VerificationReport

@@ -37,7 +37,8 @@ from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
 from replicad.storage.trust_anchors import TRUNCATED
 from replicad.storage.verify import VerificationReport
-from replicad.text.human import erasure_fields, erasure_text, escape_text
+from replicad.text.human import escape_text
+from replicad.text.proofs import erasure_fields, erasure_text
 
 _ANOTHER_COPY = "use another copy of this backup, or another backup"
 _REBUILD = "use another copy of the directory; to repair a node's own log, run `replicad-cli rebuild`"

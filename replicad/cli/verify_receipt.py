@@ -19,8 +19,9 @@ from replicad.log.checkpoint import MAX_TEXT_BYTES
 from replicad.log.limits import MAX_PAYLOAD_BYTES
 from replicad.log.receipt import Verified, verify_receipt
 from replicad.query.hints import hint_json
-from replicad.text.human import cosigners_fields, cosigners_text, count_text, escape_text, second_text
+from replicad.text.human import count_text, escape_text, second_text
 from replicad.text.json_text import time_text
+from replicad.text.proofs import cosigners_fields, cosigners_text
 from replicad.wire.evidence import Evidence, is_evidence, verify_evidence
 from replicad.wire.records import Record
 

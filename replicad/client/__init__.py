@@ -17,7 +17,7 @@ from replicad.client.aio import AsyncClient
 from replicad.client.alerts import Alert
 from replicad.client.consumers import AsyncSubscription
 from replicad.client.encryption import Encryption
-from replicad.client.hints import Explanation
+from replicad.client.explanation import Explanation
 from replicad.client.read.counting import CountRow, Counts, Field, RecentFields
 from replicad.client.sync import Client, Subscription
 from replicad.client.types import (

@@ -9,7 +9,6 @@ tests/integration/docs/test_docstring_examples.py runs the examples with ``clien
 from __future__ import annotations
 
 import asyncio
-import warnings
 from collections.abc import AsyncGenerator, AsyncIterable, Iterable, Mapping, Sequence
 from contextlib import aclosing
 from datetime import date, timedelta
@@ -508,7 +507,8 @@ class AsyncClient:
                   datetime, a date, or a string in command-line syntax, such as "1h" (ago) or "2027-01-31".
                 * ``timezone``: The zone for dates, "today", "yesterday" and times without an offset in ``query``,
                   ``since`` and ``until``, such as "Asia/Shanghai". Default: UTC.
-                * ``clock``: Whether ``since`` and ``until`` refer to "arrival" time (the default) or "event" time.
+                * ``clock``: Whether ``since`` and ``until`` refer to "arrival" or "event" time. Default: the
+                  clock that the records are ordered by.
                 * ``include_system``: Include replicad's system records; without them, offsets have gaps. Filtering on
                   a "replicad:" ID or header, or on a "node:" author, always includes them.
                 * ``include_undecided``: Include the records that may match, but whose event is too large to evaluate,
@@ -655,8 +655,6 @@ class AsyncClient:
         """
         if not checked_number("limit", limit):
             raise BadRequest("limit must be at least 1")
-        if filters.get("since") or filters.get("until"):
-            filters.setdefault("clock", "event")
         read_range = self._list_range(
             None,
             filters,
@@ -688,14 +686,8 @@ class AsyncClient:
         """Validate the arguments of a read that ends. Raises BadRequest."""
         if order not in ORDERS:
             raise BadRequest(f"order must be 'arrival' or 'event', not {order!r}")
-        if order == "event" and "clock" not in filters and (filters.get("since") or filters.get("until")):
-            # Python hides a DeprecationWarning unless it points at the main script, which Client's calls never do.
-            warnings.warn(
-                "replicad: a time range without a clock is deprecated in event order, because since and until then "
-                'refer to arrival time; pass clock="event" or clock="arrival"',
-                FutureWarning,
-                stacklevel=3,
-            )
+        if order == "event" and (filters.get("since") or filters.get("until")):
+            filters.setdefault("clock", "event")
         return Range(
             checked_number("from_offset", from_offset) or 0,
             checked_level(level, LEVELS),

@@ -21,7 +21,7 @@ from typing import Any, NamedTuple, Self
 
 from replicad.client.alerts import STORED_FIELDS, Alert, Kind
 from replicad.client.cursor import Range
-from replicad.client.hints import Explanation
+from replicad.client.explanation import Explanation
 from replicad.client.ids import PROCESS_IDS
 from replicad.client.nodes import Nodes
 from replicad.client.payloads import json_bytes

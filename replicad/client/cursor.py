@@ -11,9 +11,7 @@ from abc import ABC, abstractmethod
 from dataclasses import dataclass, replace
 from typing import Any
 
-from replicad.client.hints import (
-    Explanation,
-)
+from replicad.client.explanation import Explanation
 from replicad.client.types import Record
 from replicad.errors import OffsetExpired, PeerError, ServiceError, Unavailable
 from replicad.log.limits import MAX_INT64

@@ -18,7 +18,7 @@ from itertools import chain
 
 from replicad.client import proofs
 from replicad.client.cursor import Range
-from replicad.client.hints import Explanation
+from replicad.client.explanation import Explanation
 from replicad.client.nodes import Nodes
 from replicad.client.read.reading import OnDeleted, OnExplained
 from replicad.client.types import Receipt, Record, RecordBatches

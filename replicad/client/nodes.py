@@ -18,8 +18,8 @@ from typing import TypeVar
 
 from replicad.client.availability import Availability
 from replicad.client.connection import Connection, Connections, ResponseStream, first_ready, read_response
+from replicad.client.consistency import check_explained, old_release_error
 from replicad.client.cursor import Cursor
-from replicad.client.hints import check_explained, old_release_error
 from replicad.client.principal import KnownPrincipal
 from replicad.client.results import outcomes_of
 from replicad.client.retry import MIN_WAIT_S, Route, expects_master, may_retry, next_delay

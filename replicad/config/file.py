@@ -175,7 +175,6 @@ def _with_absolute_paths(config: Config, directory: Path) -> Config:
         key_file=str(directory / config.key_file),
         tls=tls,
         tokens_file=str(directory / config.tokens_file) if config.tokens_file else "",
-        erasures_file=str(directory / config.erasures_file) if config.erasures_file else "",
     )
 
 

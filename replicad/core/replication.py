@@ -186,7 +186,7 @@ class Replication:
             log_event = LogEvent("error", "wrong_peer_address", worker.fault, {"peer": worker.name})
             return [log_event, Hangup(worker.name, "misplaced")]
         if promise.format < FORMAT:  # it would reject this epoch's records as malformed
-            worker.fault = f"{worker.name} runs release 0.3 or older; upgrade it one release at a time"
+            worker.fault = f"{worker.name} runs a release that is too old; upgrade it one release at a time"
             log_event = LogEvent("error", "refused", worker.fault, {"peer": worker.name, "reason": "format"})
             return [log_event, Hangup(worker.name, "format")]
         effects: list[Effect] = []

@@ -37,8 +37,6 @@ def running_archiver(layout: Layout, target: Path, *, say: Callable[[str], None]
     ]
     config = load_config(layout.nodes[0].config_file, env={})
     command += [f"--erasure-key={key}" for key in config.erasure_keys]
-    if config.erasures_file:  # in a cluster that release 0.6 created
-        command += ["--erasures", config.erasures_file]
     starting = process.launch(archiver, command, token=layout.token, ends_with_parent=True)
     try:
         with starting.notifications:

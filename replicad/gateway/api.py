@@ -20,7 +20,7 @@ import yaml
 from aiohttp import web
 
 from replicad import __version__
-from replicad.client.hints import Explanation, explanation_json
+from replicad.client.explanation import Explanation, explanation_json
 from replicad.client.read.cursors import Search
 from replicad.client.read.reading import Explainer, record_with_id
 from replicad.client.read.timeline import GROUP_BYTES
@@ -39,7 +39,7 @@ from replicad.errors import (
 )
 from replicad.gateway import alerts, hec, requests
 from replicad.gateway.body import Body
-from replicad.gateway.claims import CURRENT_PEER
+from replicad.gateway.client_address import CURRENT_PEER
 from replicad.gateway.cluster import ClusterClient
 from replicad.gateway.count_metrics import count_metrics
 from replicad.gateway.csv_results import send_csv_download, send_csv_page

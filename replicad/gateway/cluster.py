@@ -23,7 +23,7 @@ from replicad.client.status import status_of
 from replicad.client.tls import ClientTls, TlsFiles
 from replicad.client.types import PostResult, RecordBatches, Status
 from replicad.errors import Applied, BadRequest, ErrorVariant, Forbidden, NotFound, ServiceError, Unavailable
-from replicad.gateway.claims import ClaimingConnections
+from replicad.gateway.client_address import ClaimingConnections
 from replicad.gateway.groups import PostGroups
 from replicad.gateway.tuning import GatewayTuning
 from replicad.process.logger import get_logger

@@ -10,7 +10,7 @@ from itertools import chain
 from aiohttp import web
 
 from replicad.client.cursor import Range
-from replicad.client.hints import Explanation, with_undecided
+from replicad.client.explanation import Explanation, with_undecided
 from replicad.client.read.counting import count_all, count_request
 from replicad.client.read.reading import cursor_for
 from replicad.gateway.cluster import ClusterClient

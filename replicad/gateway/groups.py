@@ -10,7 +10,7 @@ from typing import NamedTuple
 from replicad.client.nodes import Nodes
 from replicad.client.retry import copy_error
 from replicad.errors import BadRequest, Forbidden, ServiceError, TooLarge
-from replicad.gateway.claims import CURRENT_PEER
+from replicad.gateway.client_address import CURRENT_PEER
 from replicad.net.event_loop import TICK_S
 from replicad.v1 import log_pb2 as pb
 

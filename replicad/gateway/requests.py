@@ -25,7 +25,7 @@ from replicad.client.read import counting
 from replicad.client.settings import checked_concern, checked_level
 from replicad.config.principals import MAX_TOKEN_CHARS
 from replicad.errors import BadRequest, Forbidden, Unauthorized
-from replicad.gateway.buckets import MAX_BUCKETS, MIN_BUCKETS
+from replicad.gateway.histogram import MAX_BUCKETS, MIN_BUCKETS
 from replicad.gateway.logins import LOGIN_REQUIRED
 from replicad.ingest.entry import key_of, short_text, without_tokens
 from replicad.ingest.options import (

@@ -1,6 +1,6 @@
 """Search responses: counts, field lists and their explanations.
 
-An explanation consists of the query as the node parsed it, the clock used, and any hints (client/hints.py).
+An explanation consists of the query as the node parsed it, the clock used, and any hints (client/explanation.py).
 """
 
 from __future__ import annotations
@@ -12,19 +12,11 @@ from functools import partial
 from typing import NamedTuple
 from urllib.parse import quote
 
-from replicad.client.hints import (
-    Explanation,
-    ReadPage,
-    deleted_hint,
-    explanation_of,
-    further_hints,
-    retention_hint,
-    with_hints,
-    with_stale_hint,
-)
+from replicad.client.explanation import Explanation, explanation_of, with_hints
+from replicad.client.hints import ReadPage, deleted_hint, further_hints, retention_hint, with_stale_hint
 from replicad.client.read import counting
-from replicad.gateway.buckets import count_in_buckets
 from replicad.gateway.cluster import ClusterClient
+from replicad.gateway.histogram import count_in_buckets
 from replicad.gateway.requests import CountOptions
 from replicad.log.limits import MAX_INT64
 from replicad.query.event import EVENT_TIME, UNDATED, Event, time_fields_with

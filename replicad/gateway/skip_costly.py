@@ -21,7 +21,7 @@ from copy import copy
 from dataclasses import dataclass, field
 from heapq import nlargest
 
-from replicad.client.hints import explanation_of
+from replicad.client.explanation import explanation_of
 from replicad.client.read.counting import Counts, check_advance, count_all, following_request
 from replicad.gateway.search_results import MAX_VALUE_CHARS
 from replicad.v1 import log_pb2 as pb

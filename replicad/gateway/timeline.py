@@ -15,15 +15,8 @@ from dataclasses import replace
 from typing import NamedTuple, cast
 
 from replicad.client.cursor import Range
-from replicad.client.hints import (
-    Explanation,
-    ReadPage,
-    deleted_hint,
-    further_hints,
-    may_miss_deleted,
-    retention_hint,
-    with_hints,
-)
+from replicad.client.explanation import Explanation, with_hints
+from replicad.client.hints import ReadPage, deleted_hint, further_hints, may_miss_deleted, retention_hint
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
 from replicad.gateway.cluster import ClusterClient

@@ -15,11 +15,11 @@ from functools import lru_cache
 
 from dateutil import parser
 
-from replicad.client.lines.defaults import LineDefaults
 from replicad.importer.files import BadFile
 from replicad.importer.listener import quoted
 from replicad.log.record import YEAR_HEADER
 from replicad.query.formats.headers import HALF_SUFFIX, ZONE_NAME, ZONE_SUFFIX
+from replicad.query.line_defaults import LineDefaults
 from replicad.query.times import LATIN_HALF, MONTHS, OTHER_HALF, is_afternoon, time_ns
 from replicad.text.zones import parse_zone
 

@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 from multidict import MultiDict
 
-from replicad.client.lines.defaults import yearless_day
 from replicad.importer.exports import document_of
 from replicad.importer.options import Options, defaults_of
 from replicad.importer.spelling import Spelling, Unreadable, check_continuation
@@ -25,6 +24,7 @@ from replicad.ingest.entry import Entry
 from replicad.ingest.options import without
 from replicad.log.record import YEAR_HEADER
 from replicad.query.event import ASSUMED_YEAR, EVENT_TIME, UNDATED, UNPARSED, Event
+from replicad.query.line_defaults import yearless_day
 from replicad.query.times import EPOCH, NS_PER_MS, time_ns
 from replicad.text.json_text import time_text
 from replicad.text.zones import parse_zone

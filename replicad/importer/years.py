@@ -18,11 +18,11 @@ from enum import StrEnum
 from itertools import pairwise
 from typing import NamedTuple
 
-from replicad.client.lines.defaults import HALF_YEAR_MONTHS, Day, LineDefaults
 from replicad.importer.files import LogFile
 from replicad.importer.rotation import COPY_S, name_of
 from replicad.ingest.dating import is_assumed, latest_date
 from replicad.log.record import YEAR_HEADER
+from replicad.query.line_defaults import HALF_YEAR_MONTHS, Day, LineDefaults
 
 MAX_YEARS = 30  # that one file can span
 YEAR_DAYS = 366

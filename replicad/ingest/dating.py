@@ -11,9 +11,9 @@ from collections.abc import Mapping
 from contextlib import suppress
 from datetime import date, datetime, timedelta, tzinfo
 
-from replicad.client.lines.defaults import Day, LineDefaults, yearless_day
 from replicad.ingest.entry import OWN_HEADERS
 from replicad.log.record import IMPORT_PREFIX, TIMEZONE_HEADER, YEAR_HEADER
+from replicad.query.line_defaults import Day, LineDefaults, yearless_day
 from replicad.query.times import EPOCH, MONTH, record_time
 from replicad.text.zones import parse_zone
 

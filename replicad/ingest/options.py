@@ -23,7 +23,6 @@ from typing import Any, NamedTuple
 
 from multidict import MultiDict, MultiMapping
 
-from replicad.client.lines.defaults import DEFAULT_OPTIONS, LineDefaults
 from replicad.errors import BadRequest
 from replicad.ingest import hec
 from replicad.ingest.batch import Selection, parse_batch, parse_by_position
@@ -36,6 +35,7 @@ from replicad.ingest.routing import UNASSIGNED, Routing
 from replicad.ingest.stream import Parser
 from replicad.log.record import MAX_HEADER_KEY_BYTES, PROGRAM_HEADER, TIMEZONE_HEADER, YEAR_HEADER, header_key_fault
 from replicad.log.streams import MAX_STREAM_CHARS, stream_fault
+from replicad.query.line_defaults import DEFAULT_OPTIONS, LineDefaults
 
 MAX_SELECTED = 16  # limit on id= selectors, and separately on header= selectors; each costs a lookup per entry
 FILE_NAME_BYTES = 2048  # the file name plus a position must fit in an entry key

@@ -86,13 +86,13 @@ class OrderBook:
 
     Attributes:
         keys: The keys that decide which orders are trusted.
-        legacy: The unsigned orders in the order file of release 0.6, which are trusted while that file is configured.
+        obeyed: Those of ``orders`` that are trusted without a signature, because this node has already applied them.
         orders: The orders to store and to share: the committed ones in sequence, then the others in order of arrival.
         signed: The orders that one of ``keys`` has signed.
-        known: ``orders`` and ``legacy``. They explain the erased records that this node already stores, so that a
-            change of keys never looks like corruption.
+        known: ``orders``, indexed. They explain the erased records that this node already stores, so that a change of
+            keys never looks like corruption.
         committed: The history's orders. If the oldest ones are unknown, ``committed.start`` stands for them.
-        trusted: The signed and legacy orders.
+        trusted: The signed and obeyed orders.
         erasable: The committed and trusted orders, whose records a node erases.
         pending: The signed orders that the master has yet to commit.
     """
@@ -102,14 +102,14 @@ class OrderBook:
         keys: ErasureKeys = NO_KEYS,
         orders: Iterable[Order] = (),
         *,
-        legacy: Sequence[Order] = (),
+        obeyed: Sequence[Order] = (),
         logged: OrderChain = NO_CHAIN,
     ) -> None:
         """Keep all ``orders``, which may repeat each other. ``logged`` is the chain of the log's erasure records."""
         self.keys = keys
-        self.legacy = legacy
+        self.obeyed = obeyed
         orders = list(orders)
-        start, links = _walk_back(logged, [*legacy, *orders])
+        start, links = _walk_back(logged, orders)
         by_line = _merge([*orders, *links], keys)
         committed = [replace(by_line[link.line], previous=link.previous) for link in links]
         is_committed = set(committed).__contains__
@@ -117,9 +117,9 @@ class OrderBook:
         self.orders = (*committed, *others)
         self.signed = frozenset(filter(keys.valid_signatures, self.orders))
         self.pending = [order for order in others if order in self.signed]
-        self.known = Orders([*self.orders, *(order for order in legacy if order.line not in by_line)], start=start)
+        self.known = Orders(self.orders, start=start)
         self.committed = self.known.up_to(logged.length)
-        is_trusted = self.signed.union(legacy).__contains__
+        is_trusted = self.signed.union(obeyed).__contains__
         self.trusted = _select(self.known, is_trusted)
         self.erasable = _select(self.committed, is_trusted)
 
@@ -131,16 +131,16 @@ class OrderBook:
         present = set(self.encoded)
         offered = [order for order in offered if order.encode() not in present]
         logged = self.committed.chain if logged is None else logged
-        _, links = _walk_back(logged, [*self.legacy, *self.orders, *offered])
+        _, links = _walk_back(logged, [*self.orders, *offered])
         is_committed = set(links).__contains__
         accepted = [order for order in offered if is_committed(order) or self.keys.valid_signatures(order)]
         if not accepted and logged == self.committed.chain:
             return self
-        return OrderBook(self.keys, [*self.orders, *accepted], legacy=self.legacy, logged=logged)
+        return OrderBook(self.keys, [*self.orders, *accepted], obeyed=self.obeyed, logged=logged)
 
     def adding(self, orders: Iterable[Order]) -> OrderBook:
         """Return a book that also has these orders, whether or not they are signed. This does not make them trusted."""
-        return OrderBook(self.keys, [*self.orders, *orders], legacy=self.legacy, logged=self.committed.chain)
+        return OrderBook(self.keys, [*self.orders, *orders], obeyed=self.obeyed, logged=self.committed.chain)
 
     def accepts_record_of(self, order: Order) -> bool:
         """Return whether a node may replicate an order's erasure record.

@@ -129,9 +129,6 @@ EVENTS: dict[str, EventKind] = {
     "erasure_untrusted": EventKind(
         "c87a2bed9c6149ce91a32f42fa40b259", "An erasure order is not signed by a key in this node's erasure_keys."
     ),
-    "erasures_file": EventKind(
-        "5d0c6b7e1f3a4c29a8e47b91d2f06c35", "The deprecated erasures_file is still configured, or cannot be used."
-    ),
     "erasure_copies": EventKind(
         "144e5ae9cc5d485e82273a2855b96052", "The data directory holds copies of records that erasure does not modify."
     ),

@@ -3,13 +3,12 @@
 from __future__ import annotations
 
 import os
-import stat
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from pathlib import Path
 
 from replicad.config.model import Config
 from replicad.errors import KeyFileError
-from replicad.files import ROOT_UID, access_of_others, is_dir, private_opener, sync_directory, unwritable
+from replicad.files import is_dir, private_opener, sync_directory, unwritable
 from replicad.log.erasure import Order, parse_order_file
 from replicad.log.order_book import MAX_BOOK_BYTES, ErasureKeys, OrderBook
 from replicad.security.key_files import read_file
@@ -47,7 +46,7 @@ def read_orders(path: Path, warn: Warn) -> list[Order]:
     """
     warnings: list[str] = []
     files = sorted(path.glob(f"*{SUFFIX}")) if is_dir(path) else [path]
-    orders = [order for file in files for order in _read(file, warnings.append)[1]]
+    orders = [order for file in files for order in _read(file, warnings.append)]
     if not orders:
         raise KeyFileError(
             f"{path} contains no erasure orders; specify the file that `replicad-cli erase` saved, unchanged"
@@ -57,28 +56,13 @@ def read_orders(path: Path, warn: Warn) -> list[Order]:
     return orders
 
 
-def legacy_orders(path: Path, warn: Warn) -> Sequence[Order]:
-    """Read the order file of release 0.6. If it is unreadable or others can modify it, warn and return no orders."""
-    try:
-        status, orders = _read(path, warn)
-    except KeyFileError as exc:
-        warn(str(exc))
-        return ()
-    is_writable = access_of_others(path, status) & (stat.S_IWGRP | stat.S_IWOTH)
-    if is_writable or status.st_uid not in (ROOT_UID, os.geteuid()):
-        warn(f"{path} is ignored, because other users could add orders; run `chown root {path} && chmod go-w {path}`")
-        return ()
-    return orders
+def order_book_of(config: Config) -> OrderBook:
+    """Return an order book that has only the config's keys."""
+    return OrderBook(ErasureKeys(config.cluster, config.erasure_keys))
 
 
-def order_book_of(config: Config, warn: Warn = lambda _: None) -> OrderBook:
-    """Return an order book that has only the config's keys and legacy orders."""
-    legacy = legacy_orders(Path(config.erasures_file), warn) if config.erasures_file else ()
-    return OrderBook(ErasureKeys(config.cluster, config.erasure_keys), legacy=legacy)
-
-
-def _read(path: Path, warn: Warn) -> tuple[os.stat_result, list[Order]]:
-    status, content = read_file(
+def _read(path: Path, warn: Warn) -> list[Order]:
+    _, content = read_file(
         path, "order file", at_most=MAX_FILE_BYTES, if_missing="check the path", if_denied="chgrp {user} {path}"
     )
-    return status, parse_order_file(content, lambda text: warn(f"{path}: {text}"))
+    return parse_order_file(content, lambda text: warn(f"{path}: {text}"))

@@ -266,7 +266,6 @@ def _clean_up(draft: Path, snapshot: _Snapshot, *, cluster: str, node: str, prog
             while after is not None:
                 after = store.sweep_ids(after)
         store.store_orders(snapshot.stored_orders)
-        # An uncommitted order from the file of release 0.6 is left out, because the backup could not justify it.
         orders = Orders([*snapshot.order_book.erasable, *snapshot.order_book.pending])
         erase_offline(store, orders, size=store.commit_size(), progress=progress)
         # A node started from this file without `restore` would be missing later records, so it must not vote.

@@ -20,11 +20,9 @@ from replicad.storage.sqlite import database
 _DRAFT_LOCK_NAME = "draft-lock"
 USAGE_NAME = "usage"  # the writers' history; see replicad.server.services.restraint
 INDEX_NAME = "search"  # the search index's subdirectory of a data directory
-#: Splits, the draft, interrupted deletions, and the files of release 0.5. Nothing else in the index directory is ever
-#: deleted, because an operator may have put it on a disk that contains other data.
-INDEX_ENTRY = re.compile(
-    r"([0-9]{20}-[0-9]{20}-[0-9a-f]{64}|draft-split)(\.deleted)?|[0-9]{10}(\.open|\.compact|-[0-9a-f]{64}\.db)"
-)
+#: Splits, the draft and interrupted deletions. Nothing else in the index directory is ever deleted, because an operator
+#: may have put it on a disk that contains other data.
+INDEX_ENTRY = re.compile(r"([0-9]{20}-[0-9]{20}-[0-9a-f]{64}|draft-split)(\.deleted)?")
 
 
 def check_free_space(source: Path, directory: Path, *, remedy: str, reserve_bytes: int = 0) -> None:

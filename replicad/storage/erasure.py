@@ -55,12 +55,12 @@ def logged_orders(store: Readable, *, size: int, known: OrderChain = NO_CHAIN) -
 
 
 def load_orders(store: ErasableStore, configured: OrderBook, *, commit_size: int) -> None:
-    """Make a store that was just opened use its own orders, with the keys and legacy orders of ``configured``."""
+    """Make a store that was just opened use its own orders, with the keys of ``configured``."""
     logged = LoggedOrders(NO_CHAIN, [])
     with suppress(CorruptionError):  # the running node reads the erasure records again, and repairs them
         logged = logged_orders(store, size=commit_size)
     orders = [*store.stored_orders(), *logged.orders]
-    store.use_orders(OrderBook(configured.keys, orders, legacy=configured.legacy, logged=logged.chain))
+    store.use_orders(OrderBook(configured.keys, orders, logged=logged.chain))
 
 
 def save_orders(store: ErasableStore, book: OrderBook, *, saved: Sequence[bytes] = ()) -> None:

@@ -382,7 +382,7 @@ class ErasableStore(RepairableStore, Protocol):
         """Return the orders on disk, skipping corrupt ones."""
 
     def store_orders(self, orders: Sequence[Order], *, unchanged: int = 0) -> None:
-        """Replace the orders on disk, unless ``orders`` is empty. Afterward, release 0.6 rejects the log.
+        """Replace the orders on disk, unless ``orders`` is empty. This raises the schema version.
 
         The first ``unchanged`` orders are already stored. Skipping them keeps a large book from delaying appends.
         """

@@ -15,7 +15,7 @@ from itertools import groupby, repeat
 from types import MappingProxyType
 from typing import Any, cast
 
-from replicad.errors import ErrorVariant, PayloadErased, Unavailable
+from replicad.errors import PayloadErased
 from replicad.log.block import Block, EncodedBlock, join_blocks
 from replicad.log.body import decode_records
 from replicad.log.parsing import malformed, parse_peer
@@ -133,13 +133,9 @@ def encode_list_response(commit_size: int, blocks: Sequence[EncodedBlock] = (), 
 def decode_list_response(data: bytes) -> tuple[int, list[list[Record]]]:
     """Decode a ListResponse message. Return the commit size and the records, grouped by consecutive offsets.
 
-    Raises PeerError if the message is malformed, or Unavailable if the node is too old to send blocks.
+    Raises PeerError if the message is malformed.
     """
     response = parse_peer(log_pb2.ListResponse, data)
-    if response.records:
-        raise Unavailable(
-            "the node runs a replicad release older than 0.6; upgrade the nodes", variant=ErrorVariant.OLD_RELEASE
-        )
     commit_size = response.commit_size
     try:
         lists = [block_records(block, commit_size) for block in _joined_blocks(response.blocks)]

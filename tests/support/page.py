@@ -82,7 +82,7 @@ class ProxyHandler(BaseHTTPRequestHandler):
                 if name.lower() not in ("transfer-encoding", "connection"):
                     self.send_header(name, value)
             if has_session:
-                self.send_header("Replicad-User", "visitor")
+                self.send_header("GAP-Auth", "visitor")
             self.end_headers()
             while chunk := response.read1():
                 self.wfile.write(chunk)

@@ -112,7 +112,6 @@ class Survey(TypedDict, total=False):
     held: list[str]
     architecture: str
     system_problem: str
-    has_pip_archiver: bool
     config: str
     ca: str
     certificates: dict[str, str]

@@ -162,8 +162,8 @@ def _run(host: Host, waiter: Waiter, argv: list[str], env: dict[str, str], polic
             argv = [*argv, f"--policy={file}"]
     done = run_in_background(host, waiter, argv, env)
     shutil.rmtree(waiter.state["policies"], ignore_errors=True)
-    if done.returncode == 127 or (done.returncode == 2 and "--newest" in done.stderr):
-        raise ModuleError("replicad-archive 0.8 or later is not installed; install or upgrade the package on this host")
+    if done.returncode == 127:
+        raise ModuleError("replicad-archive is not installed; install the package on this host")
     return command_result(done)
 
 

@@ -37,7 +37,6 @@ unpacked: {description: "The packages that have files on the host, even if incom
 held: {description: The packages that are on hold., type: list}
 architecture: {description: "The Debian architecture, such as amd64.", type: str}
 system_problem: {description: Why the operating system is not supported; empty if it is., type: str}
-has_pip_archiver: {description: Whether the archiver's virtual environment from release 0.5 exists., type: bool}
 config: {description: The contents of the node's configuration file; empty if it is missing., type: str}
 ca: {description: The contents of the node's CA bundle; empty if it is missing., type: str}
 certificates: {description: "The C(node) and C(gateway) certificates on disk, and the one C(served).", type: dict}
@@ -85,7 +84,6 @@ def host_info(host: Host, *, data_dir: str, archive_dir: str) -> Survey:
         "held": re.findall(r"(?m)^(\S+)\s+hold$", host.run("dpkg", "--get-selections", "replicad*").stdout),
         "architecture": architecture,
         "system_problem": system_problem(host, architecture),
-        "has_pip_archiver": host.path("/opt/replicad-archive/pyvenv.cfg").exists(),
         "config": host.text(CONFIG),
         "ca": host.text(CA),
         "certificates": {

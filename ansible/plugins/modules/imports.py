@@ -66,7 +66,7 @@ def imports(host: Host, *, entries: list[Json], remove: list[str], ca: str, chec
         if not entries:
             _remove_unused_ca(host)
         elif not host.path(COMMAND).exists():
-            raise ModuleError("scheduled imports require replicad 0.9. Run replicad.cluster.upgrade, and then deploy")
+            raise ModuleError("replicad-import is not installed. Run replicad.cluster.upgrade, and then deploy")
 
     files = Files(host)
     if entries:

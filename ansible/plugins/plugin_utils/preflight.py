@@ -104,7 +104,14 @@ POLICIES = {
         adds_nodes=False,
     ),
     "restore": Policy(
-        (*_NODES, rules.unreachable_nodes, rules.surviving_log, rules.running_old_nodes, rules.undone_erasures),
+        (
+            *_NODES,
+            rules.unreachable_nodes,
+            rules.surviving_log,
+            rules.running_old_nodes,
+            rules.unsigned_orders,
+            rules.undone_erasures,
+        ),
         generates=("operator", "archiver", HEARTBEAT, RULES, "imports"),
         lost_hosts=_blank_nodes,
         writes_config=True,

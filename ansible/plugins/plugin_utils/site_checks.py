@@ -43,8 +43,7 @@ def wrong_cluster(site: Site) -> Iterator[str]:
         )
     elif site.node_records and not site.record and not site.settings.new_fleet:
         yield (
-            f"{site.directory / fleet.CLUSTER_FILE} is missing. Restore it. If the directory was last used with release"
-            " 0.5, run deploy with the 0.6 collection first. To rebuild the file from the nodes, add"
+            f"{site.directory / fleet.CLUSTER_FILE} is missing. Restore it. To rebuild the file from the nodes, add"
             " -e replicad_new_fleet=true"
         )
     elif site.record and site.node_records and not site.settings.new_hosts:
@@ -274,7 +273,7 @@ def undone_erasures(site: Site) -> Iterator[str]:
 
 
 def unsigned_orders(site: Site) -> Iterator[str]:
-    """New nodes and archivers do not get the order file of release 0.6, and cannot verify its orders."""
+    """The orders of release 0.6 have no effect until they are signed."""
     places = [host for host, survey in site.configured.items() if any(survey["order_files"].values())]
     file = site.directory / OLD_FILE
     if file.exists() and file.stat().st_size:
@@ -556,8 +555,6 @@ def _older_than(site: Site, release: str) -> dict[str, str]:
     for host, survey in site.reached.items():
         is_managed = host in site.members or host in site.group("gateways") or host in site.group("archivers")
         old = {version for version in survey["versions"].values() if not is_supported(version, since=release)}
-        if survey["has_pip_archiver"]:  # its units in /etc would silently override the packaged ones
-            old.add("0.5")
         if is_managed and old:
             versions[host] = listed(old)
     return versions

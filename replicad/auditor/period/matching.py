@@ -15,7 +15,7 @@ from typing import NamedTuple
 from replicad.auditor.exported import ExportedProof
 from replicad.auditor.period.options import Selection
 from replicad.auditor.period.result import Completeness, OffsetSample
-from replicad.client.hints import explanation_of, unknown_field_hint
+from replicad.client.explanation import explanation_of, unknown_field_hint
 from replicad.log.block import Block
 from replicad.log.limits import MAX_INT64
 from replicad.query.canonical import canonical_query

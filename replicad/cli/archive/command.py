@@ -61,7 +61,6 @@ from replicad.errors import ExitCode
 from replicad.log.policy import policy_keys
 from replicad.log.public_key import parse_vkey
 from replicad.security.keyring import keyring_of
-from replicad.security.order_files import legacy_orders
 from replicad.storage.trust_anchors import TrustAnchors
 
 PROGRAM = "replicad-archive"
@@ -134,12 +133,6 @@ Examples:
     metavar="PERIOD",
     help="Lock each file for this period, such as 400d or 7y, with S3 Object Lock in compliance mode. Irreversible.",
 )
-@click.option(
-    "--erasures",
-    type=FilePath(),
-    metavar="FILE",
-    help="Deprecated: the order file of release 0.6, whose orders are obeyed without a signature.",
-)
 @common_options
 @click.pass_obj
 def run(
@@ -153,7 +146,6 @@ def run(
     consumer: str,
     once: bool,
     every_s: float,
-    erasures: Path | None,
 ) -> None:
     """Continuously copy the log to TARGET.
 
@@ -174,8 +166,6 @@ def run(
         exit_code = TERMINATED if once else ExitCode.OK
         signal.signal(signal.SIGTERM, lambda *_: os._exit(exit_code))
         output = Output(session)
-        if erasures:
-            output.warn("--erasures is deprecated; sign its orders with `replicad-cli erase --orders`, and remove it")
         ArchiveService(
             client,
             target,
@@ -184,7 +174,6 @@ def run(
             once=once,
             every_s=every_s,
             erasure_keys=erasure_keys,
-            legacy_orders=legacy_orders(erasures, output.warn) if erasures else (),
         ).run()
 
 

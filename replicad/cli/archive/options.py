@@ -26,7 +26,6 @@ from replicad.cli.verification import origins_of, parse_erasure_keys
 from replicad.config.model import Config
 from replicad.errors import ExitCode
 from replicad.log.policy import OUTDATED, Policy
-from replicad.security.order_files import order_book_of
 from replicad.text.units import DAY_S, period_text
 
 if TYPE_CHECKING:  # needs pyarrow
@@ -163,5 +162,4 @@ def verify_options(
     if config:
         trusted.append(partial(config_policy, config))
         erasure_keys = [*erasure_keys, *config.erasure_keys]
-        fields["legacy_orders"] = order_book_of(config).legacy
     return VerifyOptions(trusted, erasure_keys=erasure_keys, origins=origins_of(policies), **fields)

@@ -24,12 +24,12 @@ from dataclasses import dataclass
 from typing import cast
 
 from replicad.client.aio import AsyncClient
-from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.ids import LineIds, TextIds
 from replicad.client.lines.reading import pieces_of, read_lines
 from replicad.client.substitutes import author_id, substitute_id
 from replicad.client.types import NewMessage, Posted, PostResult
 from replicad.errors import Applied, BadRequest, Erased, ErrorVariant, IdConflict, ServiceError, TooLarge
+from replicad.query.line_defaults import LineDefaults
 
 
 class _Piece(bytes):

@@ -25,17 +25,14 @@ from decimal import Decimal
 from operator import itemgetter
 from typing import NamedTuple, TypeVar
 
+from replicad.client.consistency import check_explained
+from replicad.client.explanation import Explanation, explanation_json, explanation_of, with_hints
 from replicad.client.hints import (
-    Explanation,
     ReadPage,
-    check_explained,
     deleted_hint,
-    explanation_json,
-    explanation_of,
     further_hints,
     may_miss_deleted,
     retention_hint,
-    with_hints,
     with_stale_hint,
 )
 from replicad.client.settings import checked_level, checked_number

@@ -8,13 +8,10 @@ from __future__ import annotations
 
 from itertools import pairwise
 
+from replicad.client.consistency import check_explained, check_same_streams
 from replicad.client.cursor import Cursor, Range
-from replicad.client.hints import (
-    check_explained,
-    check_same_streams,
-    explanation_of,
-    with_stale_hint,
-)
+from replicad.client.explanation import explanation_of
+from replicad.client.hints import with_stale_hint
 from replicad.client.types import Record
 from replicad.errors import PeerError
 from replicad.log.limits import MAX_INT64

@@ -29,19 +29,10 @@ from contextlib import aclosing, contextmanager, suppress
 from dataclasses import replace
 from functools import partial
 
+from replicad.client.consistency import streams_changed_error
 from replicad.client.cursor import Cursor, Range
-from replicad.client.hints import (
-    Explanation,
-    ReadPage,
-    explanation_of,
-    for_offsets,
-    further_hints,
-    may_miss_deleted,
-    replace_hints,
-    retention_hint,
-    streams_changed_error,
-    with_hints,
-)
+from replicad.client.explanation import Explanation, explanation_of, replace_hints, with_hints
+from replicad.client.hints import ReadPage, for_offsets, further_hints, may_miss_deleted, retention_hint
 from replicad.client.nodes import Nodes, OnOutage
 from replicad.client.read.cursors import BulkRead, Search, SearchBackwards
 from replicad.client.read.timeline import Timeline

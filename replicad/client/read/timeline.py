@@ -6,7 +6,7 @@ from dataclasses import replace
 from typing import cast
 
 from replicad.client.cursor import Range
-from replicad.client.hints import explanation_of
+from replicad.client.explanation import explanation_of
 from replicad.client.read.cursors import Search
 from replicad.client.types import Record
 from replicad.errors import BadRequest, OffsetExpired, PeerError

@@ -111,8 +111,8 @@ export function forgetQueries() {
   for (const key of [RECENT_KEY, VISIT_KEY]) stored((storage) => storage.removeItem(key));
 }
 
-// oauth2-proxy sets GAP-Auth. Any other proxy can set Replicad-User.
-const proxyUserOf = ({ headers }) => headers.get("Replicad-User") ?? headers.get("GAP-Auth");
+// oauth2-proxy sets GAP-Auth.
+const proxyUserOf = ({ headers }) => headers.get("GAP-Auth");
 
 /** Return the user that a single sign-on proxy has signed in, or null. Such a proxy supplies the token itself. */
 export async function detectProxyUser() {

@@ -13,7 +13,7 @@ const BAR_PX = 7; // minimum bar width
 const MIN_BARS = 24;
 const MAX_BARS = 200;
 const END_MS = Date.UTC(10_000); // the gateway's upper time limit, which a forged timestamp can come close to
-// As in gateway/buckets.py, each width is a multiple of the previous one, and widths beyond a day double.
+// As in gateway/histogram.py, each width is a multiple of the previous one, and widths beyond a day double.
 const WIDTHS_MS = [1, 5, 15, 30, 60, 300, 900, 1800, 3600, 10_800, 21_600, 43_200, 86_400].map((s) => 1000 * s);
 const UNITS = [["day", DAY_MS], ["hour", 60 * MINUTE_MS], ["minute", MINUTE_MS], ["second", 1000]];
 

@@ -12,7 +12,7 @@ from replicad.server.daemon.reload import Reloader
 from replicad.server.node.corruption import KnownCorruption
 from replicad.server.node.repair import Fetch
 from replicad.server.services.audit.service import AuditService
-from replicad.server.services.callers import CallerService
+from replicad.server.services.connections import ConnectionService
 from replicad.server.services.consumers.service import ConsumerService
 from replicad.server.services.context import NodeContext
 from replicad.server.services.control import ControlService
@@ -26,10 +26,12 @@ from replicad.server.services.keys import KeyService
 from replicad.server.services.outcome import OutcomeService
 from replicad.server.services.own_records import OwnRecordsService
 from replicad.server.services.post.service import PostService
+from replicad.server.services.principal import PrincipalService
 from replicad.server.services.proofs.service import ProofService
 from replicad.server.services.proofs.timestamps import TimestampService
 from replicad.server.services.reading.confirmation import ConfirmationService
 from replicad.server.services.reading.service import ReadingService
+from replicad.server.services.reflection import ReflectionService
 from replicad.server.services.repair import RepairClient, RepairService
 from replicad.server.services.replication import ReplicationService
 from replicad.server.services.restraint import RestraintService
@@ -89,7 +91,9 @@ class Services:
             IssuerKeyService(node, gate.access),
             DiskService(node, space_changed=space_changed),
             self.monitoring,
-            CallerService(node, store, gate, forwarder),
+            ConnectionService(node, gate, forwarder),
+            PrincipalService(node, store, gate),
+            ReflectionService(node),
             ConsumerService(node, gate.access, post.rate_limits, restraint, retention),
             ControlService(node, self.audit.recorder),
             ProofService(node, self.keys, outcomes),

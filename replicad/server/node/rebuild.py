@@ -81,7 +81,7 @@ async def rebuild(
         # The node has already obeyed its own orders, so it accepts their result even if their keys are missing now.
         configured = keyring.order_book()
         own = old.orders()
-        book = OrderBook(configured.keys, own, legacy=[*configured.legacy, *own]).including(peer_orders)
+        book = OrderBook(configured.keys, own, obeyed=own).including(peer_orders)
         store.store_orders(book.orders)
         work = _Rebuild(config, keyring.with_order_book(book), old, store, fetch=fetch, base_of=base_of)
         await work.begin()

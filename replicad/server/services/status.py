@@ -16,7 +16,6 @@ from replicad.core.health import Problem, Reason, rank_of
 from replicad.core.master import Master
 from replicad.core.progress import Lag
 from replicad.core.worker import Worker
-from replicad.errors import BadRequest
 from replicad.log.block import BLOCK_RECORDS
 from replicad.log.parsing import parse_request
 from replicad.process.metric import Metric, Values
@@ -136,10 +135,8 @@ class StatusService(Service):
 
     async def _full_status(self, call: Call) -> bytes:
         """Handle Status for the client library, the gateway and other nodes."""
-        request = parse_request(pb.StatusRequest, call.request)
+        parse_request(pb.StatusRequest, call.request)
         status = await self.report()
-        if status.erasures and not request.knows_erasure and not call.rpc.is_for_nodes:
-            raise BadRequest("this log contains erased records, which release 0.5 cannot handle; upgrade the client")
         if call.principal.streams.is_limited:
             _hide_others(status, call.principal)
         return status.SerializeToString()

@@ -30,7 +30,6 @@ from replicad.storage.sqlite.schema import (
     SCHEMA,
     SCHEMA_VERSION,
     check_meta,
-    reject_old_format,
 )
 from replicad.storage.sqlite.state import NEW_STATE, write_state
 from replicad.storage.sqlite.wal import WalIndex, ignored_commits
@@ -85,21 +84,7 @@ def existing_database(data_dir: Path) -> Path:
         raise DataDirectoryError(
             f"{data_dir} contains no log ({DATABASE_NAME}); specify the data_dir of a node that has been started"
         )
-    _check_format(path)
     return path
-
-
-def _check_format(path: Path) -> None:
-    """Raise DataDirectoryError if the database was written by release 0.4.
-
-    Call this before opening a write connection, which could modify the file by checkpointing its WAL.
-    """
-    with contextlib.suppress(sqlite3.Error, OSError):  # reported with a remedy when the caller opens the file
-        mode = "ro" if wal_bytes(path) else IMMUTABLE
-        with closing(connect(path, mode=mode)) as connection:
-            allow_missing_pages(connection)
-            connection.execute("PRAGMA trusted_schema = OFF")
-            reject_old_format(connection, path)
 
 
 def written_ms(database: Path) -> int:
@@ -179,7 +164,6 @@ def open_writer(path: Path, *, cluster: str, node: str) -> tuple[sqlite3.Connect
         _create_file(path, cluster=cluster, node=node)
     if not path.stat().st_size:
         raise PromiseLostError(f"{path} is empty, so its data is lost (if this node has never run, delete the file)")
-    _check_format(path)
     torn_commits = check_wal(path)
     with opening(path):
         connection = connect(path, mode="rw")

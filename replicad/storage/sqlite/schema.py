@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 import sqlite3
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -21,9 +20,9 @@ NO_BASE = "none"  # explicit value for a log that starts at offset 0, so that a 
 ID_SECRET_KEY = "id_secret"  # noqa: S105 - the random secret used to hash IDs
 STAMPS_KEY = "stamps"  # rollback counters; absent until the node first hears from a peer
 SCHEMA_VERSION = 5
-#: The same tables, but with erased records, which release 0.5 would report as tampering.
+#: The same tables, but with erased records.
 ERASED_SCHEMA_VERSION = 6
-#: Adds ORDERS_TABLE when the first signed erasure order is stored, which release 0.6 could neither verify nor keep.
+#: Adds ORDERS_TABLE when the first signed erasure order is stored.
 ORDERS_SCHEMA_VERSION = 7
 ORDERS_TABLE = "CREATE TABLE orders (number INTEGER PRIMARY KEY, data BLOB NOT NULL) STRICT"
 
@@ -71,10 +70,6 @@ SCHEMA = (
 ) STRICT, WITHOUT ROWID""",
 )
 
-# The version number alone is not enough, because one flipped bit turns a 5 into a 4.
-_IS_VERSION_4 = """SELECT 1 FROM meta WHERE key = 'schema_version' AND value = '4'
-AND NOT EXISTS (SELECT 1 FROM sqlite_schema WHERE name = 'blocks')"""
-
 
 def check_types(row: tuple[Any, ...], types: tuple[type, ...], table: str) -> tuple[Any, ...]:
     """Raise CorruptionError if a row's values have the wrong types. SQLite checks types on write, but not on read."""
@@ -103,7 +98,6 @@ def read_meta(connection: sqlite3.Connection, path: Path, *, cluster: str | None
         raise CorruptionError(f"{path}: table `meta` contains values that are not text: the file is corrupt")
     version = meta.get("schema_version")
     if version not in (str(SCHEMA_VERSION), str(ERASED_SCHEMA_VERSION), str(ORDERS_SCHEMA_VERSION)):
-        reject_old_format(connection, path)
         raise DataDirectoryError(
             f"{path} has schema version {version}, but this release supports only {SCHEMA_VERSION} to "
             f"{ORDERS_SCHEMA_VERSION}; run the release that wrote the file, and if that release is older, upgrade "
@@ -121,17 +115,6 @@ def raise_version(connection: sqlite3.Connection, version: int) -> None:
     """Raise the schema version to at least ``version``, before storing data that older releases cannot handle."""
     update = "UPDATE meta SET value = :text WHERE key = 'schema_version' AND CAST(value AS INTEGER) < :version"
     connection.execute(update, {"text": str(version), "version": version})
-
-
-def reject_old_format(connection: sqlite3.Connection, path: Path) -> None:
-    """Raise DataDirectoryError, with conversion instructions, if release 0.4 wrote the database."""
-    with suppress(sqlite3.Error, UnicodeDecodeError):  # the caller's own checks report corruption
-        if connection.execute(_IS_VERSION_4).fetchone():
-            raise DataDirectoryError(
-                f"{path} is in the format of replicad 0.4, which this release cannot read; "
-                "convert it with replicad 0.5: start the node once to convert a data directory, or run "
-                "`replicad-cli restore` to convert a backup (see docs/operate/upgrade.md)"
-            )
 
 
 def check_meta(connection: sqlite3.Connection, path: Path, *, cluster: str, node: str) -> None:

@@ -185,16 +185,14 @@ class TailRequest(_message.Message):
     def __init__(self, from_offset: _Optional[int] = ..., level: _Optional[str] = ..., blocks: bool = ...) -> None: ...
 
 class ListResponse(_message.Message):
-    __slots__ = ("commit_size", "records", "stale", "blocks")
+    __slots__ = ("commit_size", "stale", "blocks")
     COMMIT_SIZE_FIELD_NUMBER: _ClassVar[int]
-    RECORDS_FIELD_NUMBER: _ClassVar[int]
     STALE_FIELD_NUMBER: _ClassVar[int]
     BLOCKS_FIELD_NUMBER: _ClassVar[int]
     commit_size: int
-    records: _containers.RepeatedScalarFieldContainer[bytes]
     stale: bool
     blocks: _containers.RepeatedCompositeFieldContainer[Block]
-    def __init__(self, commit_size: _Optional[int] = ..., records: _Optional[_Iterable[bytes]] = ..., stale: bool = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
+    def __init__(self, commit_size: _Optional[int] = ..., stale: bool = ..., blocks: _Optional[_Iterable[_Union[Block, _Mapping]]] = ...) -> None: ...
 
 class Block(_message.Message):
     __slots__ = ("first_offset", "count", "content", "salts")

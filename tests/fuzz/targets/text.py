@@ -18,7 +18,6 @@ from cryptography.hazmat.primitives.serialization import Encoding, NoEncryption,
 from replicad.address import is_loopback, join_address, split_address
 from replicad.admin import bundle
 from replicad.cli import lines, options
-from replicad.client.lines.defaults import LineDefaults
 from replicad.client.lines.reading import read_lines
 from replicad.client.read.counting import parse_every
 from replicad.config import model, values
@@ -29,6 +28,7 @@ from replicad.errors import BadRequest, ConfigError, KeyFileError, OperatorError
 from replicad.log.public_key import parse_vkey
 from replicad.query.addresses import parse_address, parse_network
 from replicad.query.conditions import leaves_of
+from replicad.query.line_defaults import LineDefaults
 from replicad.query.text import pattern_test
 from replicad.query.times import YEAR_10000_MS
 from replicad.rules.file import load_rules

@@ -160,14 +160,12 @@ async def test_a_signed_token_changes_nothing(site: Site) -> None:
     credentials = grpc.ssl_channel_credentials((site.cluster.layout.pki / "ca.crt").read_bytes())
     async with grpc.aio.secure_channel(site.cluster.master.address, credentials) as channel:
 
-        async def code_of(rpc: rpcs.Rpc[Any, Any], *metadata: tuple[str, str]) -> grpc.StatusCode:
+        async def code_of(rpc: rpcs.Rpc[Any, Any]) -> grpc.StatusCode:
             method: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpc.path)
-            return await method(b"", metadata=(("authorization", f"Bearer {token}"), *metadata)).code()
+            return await method(b"", metadata=(("authorization", f"Bearer {token}"),)).code()
 
         for rpc in (rpcs.POST, rpcs.COMMIT_CONSUMER, rpcs.ERASE, rpcs.REPORT_ARCHIVER, rpcs.SWITCHOVER):
             assert await code_of(rpc) == grpc.StatusCode.PERMISSION_DENIED, rpc.path
-        # This is how a gateway of release 0.8 verifies a token.
-        assert await code_of(rpcs.PRINCIPAL, (rpcs.CLIENT_METADATA, "192.0.2.1")) == grpc.StatusCode.INVALID_ARGUMENT
     async with site.client() as admin:
         for owner in ("staff", "staff#anna"):
             with pytest.raises((BadRequest, ValueError), match="owner"):

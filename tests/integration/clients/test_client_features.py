@@ -286,8 +286,7 @@ async def test_a_page_selects_by_the_clock_that_it_sorts_by(client: AsyncClient)
     day: dict[str, Any] = {"id": posted.id, "since": "2025-03-14", "until": "2025-03-15", "min_offset": posted.offset}
     assert len((await client.page(**day)).records) == 1
     assert not (await client.page(**day, clock="arrival")).records
-    with pytest.warns(FutureWarning, match="pass clock="):
-        assert not [record async for record in client.list(**day, order="event")]
+    assert [record.id async for record in client.list(**day, order="event")] == [posted.id]
 
 
 @pytest.mark.parametrize("newest_first", [False, True])

@@ -87,6 +87,7 @@ def _make_credentials(commands: Commands) -> None:
     run("replicad-cli keys show", "node-4.key --node=node-4")
     for kind in ("erasure", "fernet", "id"):
         run(f"replicad-cli keys generate-{kind}", f"--out=new-{kind}.key")
+    run("replicad-cli migrate", "erasure.orders --cluster=prod --signing-key=new-erasure.key --out=new.orders --yes")
     run("replicad-cli tokens create", "app --role=writer --stream=billing --expires=30d --file=tokens.yaml")
     run("replicad-cli tokens create", "other --role=reader --all-streams --file=tokens.yaml")
     run("replicad-cli tokens list", "--file=tokens.yaml")

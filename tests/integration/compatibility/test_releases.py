@@ -11,21 +11,20 @@ import shutil
 import subprocess
 from collections.abc import Iterator
 from contextlib import contextmanager
-from datetime import datetime
 from pathlib import Path
 from typing import Any
 
 import pytest
+import yaml
 
 from replicad.dev import DevCluster
 from replicad.dev.layout import load
 from replicad.errors import ExitCode
-from replicad.log.erasure import make_order
 from replicad.wire.evidence import verify_evidence
 from tests.integration.compatibility.record import SECRET, VECTORS
 from tests.support.commandline import CommandLine
-from tests.support.erasure import KEY, reconfigure, wait_finished
-from tests.support.nodes import check_logs, events, verify_node
+from tests.support.erasure import KEY, wait_finished
+from tests.support.nodes import check_logs, verify_node
 from tests.support.ports import free_ports
 from tests.support.stored_blocks import stored_bytes
 from tests.support.tuned_node import NODE_PROGRAM
@@ -38,13 +37,31 @@ since_07 = pytest.mark.parametrize("release", [name for name in RELEASES if name
 CONFIG = "--config=cluster/node-1/replicad.yaml"
 
 
+def extract(release: str, directory: Path) -> None:
+    fixture = VECTORS / f"release-{release}" / "cluster.tar.gz"
+    subprocess.run(["tar", "--extract", "--file", fixture], cwd=directory, check=True)
+
+
+def migrate(directory: Path) -> None:
+    """Follow the upgrade step for the unsigned erasure orders of 0.6."""
+    (directory / "erasure.orders").rename(directory / "erasures.jsonl")
+    for file in directory.glob("cluster/*/replicad.yaml"):
+        config = yaml.safe_load(file.read_text())
+        del config["erasures_file"]
+        file.write_text(yaml.safe_dump(config | {"erasure_keys": [KEY.public]}))
+    key = KEY.write(directory / "erasure.key")
+    options = (f"--cluster={config['cluster']}", f"--signing-key={key}", "--out=erasure.orders", "--yes")
+    succeeds(CommandLine({}, cwd=directory), "migrate", "erasures.jsonl", *options)
+
+
 class Release:
     """A copy of a release's files, with the current programs to read them."""
 
     def __init__(self, name: str, directory: Path) -> None:
         self.directory = directory
-        fixture = VECTORS / f"release-{name}" / "cluster.tar.gz"
-        subprocess.run(["tar", "--extract", "--file", fixture], cwd=directory, check=True)
+        extract(name, directory)
+        if name == "0.6":
+            migrate(directory)
         nodes = load(directory / "cluster").nodes
         addresses = {node.address: f"127.0.0.1:{port}" for node, port in zip(nodes, free_ports(3), strict=True)}
         for node in nodes:
@@ -179,14 +196,10 @@ def test_period_verifies(release: Release) -> None:
 
 
 @only_06
-def test_unsigned_orders_can_be_signed(release: Release) -> None:
-    key = KEY.write(release.directory / "erasure.key")
-    reconfigure(release.cluster, erasure_keys=[KEY.public])
+def test_new_node_catches_up_once_the_migrated_orders_are_submitted(release: Release) -> None:
     with release.running():
         eventually_true(lambda: "erasure_untrusted" in release.cli.run("status", "--output=json").out, what="a warning")
-        results = succeeds(release.cli, "erase", "--orders=erasure.orders", f"--signing-key={key}", "--yes")
-        assert results[-1]["orders"] == [1]
-        reconfigure(release.cluster, erasures_file=None)
+        assert succeeds(release.cli, "erase", "--orders=erasure.orders", "--yes")[-1]["orders"] == [1]
         assert "erasure_untrusted" not in release.cli.run("status", "--output=json").out
         release.cluster.kill("node-3")
         shutil.rmtree(release.cluster.node("node-3").data_dir)
@@ -195,34 +208,25 @@ def test_unsigned_orders_can_be_signed(release: Release) -> None:
 
 
 @only_06
-def test_unsigned_orders_can_be_applied_to_an_older_backup(release: Release) -> None:
-    key = KEY.write(release.directory / "erasure.key")
-    reconfigure(release.cluster, erasure_keys=[KEY.public], erasures_file=None)
-    size = release.restore("early.backup", "--policy=early.policy")
-    with release.running():
-        succeeds(release.cli, "erase", "--orders=erasure.orders", f"--signing-key={key}", "--sign-new", "--yes")
-        wait_finished(release.cluster, 1)
-        release.assert_serves_its_records(before=size)
+def test_unsigned_orders_stop_a_restore(release: Release) -> None:
+    shutil.rmtree(release.cluster.master.data_dir)
+    restore = ("restore", "early.backup", CONFIG, "--policy=early.policy", "--orders=erasures.jsonl", "--yes")
+    assert "replicad-cli migrate" in release.cli.fails(ExitCode.CONFIG, *restore)["remedy"]
 
 
-@only_06
-def test_backup_ignores_an_unsigned_order_that_was_never_committed(release: Release) -> None:
-    [record] = [record for record in release.records if record["id"] == "order-17"]
-    time_ms = round(datetime.fromisoformat(record["time"]).timestamp() * 1000)
-    order_file = release.directory / "erasure.orders"
-    with order_file.open("ab") as file:
-        file.write(make_order([(record["offset"], time_ms)], by="anna", reason="a mistake").line + b"\n")
-    with release.running():
-        succeeds(release.cli, "backup", CONFIG, "--out=new.backup")
-    order_file.unlink()
-    [report] = succeeds(release.cli, "verify", "new.backup", CONFIG)
-    assert report["erased_records"] == 1
+def test_former_setting_names_the_migration(tmp_path: Path) -> None:
+    extract("0.6", tmp_path)
+    result = CommandLine({}, cwd=tmp_path).run("verify", "final.backup", CONFIG)
+    assert result.code == ExitCode.CONFIG
+    assert "replicad-cli migrate" in result.err
 
 
-@only_06
-def test_deprecated_settings_warn(release: Release) -> None:
-    with release.running():
-        archived = release.archiver.run("run", "--once", "archive", "--erasures=erasure.orders")
-    assert archived.code == 0
-    assert "--erasures is deprecated" in archived.err
-    assert "erasures_file" in events(release.cluster.master)
+@pytest.mark.parametrize(("extra_line", "options"), [(b"", ()), (b"{}\n", ("--yes",))], ids=["unconfirmed", "corrupt"])
+def test_migration_signs_nothing_doubtful(tmp_path: Path, extra_line: bytes, options: tuple[str, ...]) -> None:
+    extract("0.6", tmp_path)
+    cli = CommandLine({}, cwd=tmp_path)
+    with (tmp_path / "erasure.orders").open("ab") as file:
+        file.write(extra_line)
+    key = KEY.write(tmp_path / "erasure.key")
+    assert cli.run("migrate", "erasure.orders", "--cluster=dev", f"--signing-key={key}", "--out=new", *options).code
+    assert not (tmp_path / "new").exists()

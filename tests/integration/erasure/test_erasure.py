@@ -288,7 +288,7 @@ def test_outdated_config_stops_neither_reads_nor_posts(shared: DevCluster, cli: 
     erase_records(shared, [erased.record])
     logged = {node.name: events(node).count("damaged") for node in shared.nodes}
     for node in shared.nodes:
-        edit_config(node, erasure_keys=[], erasures_file="lost.jsonl")
+        edit_config(node, erasure_keys=[])
         shared.restart(node.name)
         wait_for_problem(shared, node, "erasure_untrusted")
         wait_finished(shared)
@@ -299,7 +299,7 @@ def test_outdated_config_stops_neither_reads_nor_posts(shared: DevCluster, cli: 
     # The master holds an order back, because one node would not apply it.
     kept = post_canary(shared)
     *updated, outdated = shared.nodes
-    reconfigure(shared, updated, erasure_keys=[KEY.public], erasures_file=None)
+    reconfigure(shared, updated, erasure_keys=[KEY.public])
     assert f"erasure is not enabled on {outdated.name}" in erase(cli, kept.word).err
     cli.run("switchover", "--to", updated[0].name)
     order = KEY.sign(order_for([kept.record]), status_of(shared.layout, outdated).cluster)
@@ -307,7 +307,7 @@ def test_outdated_config_stops_neither_reads_nor_posts(shared: DevCluster, cli: 
     wait_for_problem(shared, updated[0], f"not in the erasure_keys of {outdated.name}")
     post_canary(shared)  # on all nodes
 
-    reconfigure(shared, [outdated], erasure_keys=[KEY.public], erasures_file=None)
+    reconfigure(shared, [outdated], erasure_keys=[KEY.public])
     eventually_true(lambda: submit(shared, outdated, order), what="the order is committed")
     wait_finished(shared)
     assert_erased(shared, kept)

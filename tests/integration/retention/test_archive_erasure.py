@@ -38,7 +38,7 @@ from tests.support.archives import (
     succeeds_with_note,
     unpacked,
 )
-from tests.support.commandline import CommandLine, read_lines
+from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, OTHER_KEY, wait_finished
 from tests.support.nodes import edit_config, running_cluster
 from tests.support.waiting import eventually_true
@@ -224,10 +224,7 @@ def test_running_archiver_erases_ahead_of_its_schedule(site: Site) -> None:
     secret = site.archive_secret()
     site.program.fails(2, "run", "--erasure-key=nonsense", "archive")
     program = site.program.with_env(REPLICAD_ERASURE_KEYS=f"{OTHER_KEY.public} {KEY.public}")
-    with program.started("run", "--erasures=lost", "--every=1h", "archive") as archiver:
-        deprecation, warning = read_lines(archiver.stderr, 2)
-        assert "--erasures is deprecated" in deprecation
-        assert "no such order file" in warning
+    with program.started("run", "--every=1h", "archive"):
         site.erase_on_nodes(secret)
         eventually_true(lambda: site.finished() == 1, what="the archiver has finished")
     site.check_erased(secret)

@@ -18,7 +18,7 @@ from apprise.plugins.slack import NotifySlack
 from replicad.client import AsyncClient
 from replicad.client.alert_log import STREAM
 from replicad.client.alerts import STORED_FIELDS
-from replicad.client.hints import explanation_of
+from replicad.client.explanation import explanation_of
 from replicad.client.nodes import Nodes
 from replicad.client.read import cursors
 from replicad.errors import CommandRejected, Unavailable

@@ -58,11 +58,3 @@ def test_the_erasure_key_is_trusted_by_the_nodes_and_the_archiver(tmp_path: Path
             subprocess.run(command, env=node_env(token=cluster.layout.token), check=True)
             eventually_true(lambda: statuses(cluster)[0].consumers[0].erasures_finished, what="the archive is erased")
     assert b"4111000011110000" not in unpacked(archive)
-
-
-def test_a_directory_from_release_0_6_still_starts(tmp_path: Path) -> None:
-    (tmp_path / "erasures.jsonl").touch(0o600)
-    with DevCluster(create(tmp_path, ports=free_ports(1), settings={"erasures_file": "../erasures.jsonl"})) as cluster:
-        cluster.start()
-        with running_archiver(cluster.layout, tmp_path / "archive", say=print):
-            assert not statuses(cluster)[0].problems

@@ -11,7 +11,7 @@ from urllib.parse import urlencode
 
 import pytest
 
-from replicad.client.hints import explanation_of
+from replicad.client.explanation import explanation_of
 from replicad.query.hints import HintCode, hint_json
 from replicad.v1 import log_pb2 as pb
 

@@ -73,6 +73,4 @@ def test_every_alert_starts_with_a_command_and_uses_only_existing_names(name: st
 def test_the_page_lists_the_alerts_as_they_are() -> None:
     page = (ROOT / "docs/operate/prometheus.md").read_text()
     documented = re.findall(r"(?m)^\| (`Replicad\w+`) \| (\w+) \| (\w+) \|", page)
-    assert documented == [
-        (f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in ALERTS.items()
-    ]
+    assert documented == [(f"`{name}`", rule["labels"]["severity"], rule["for"]) for name, rule in ALERTS.items()]

@@ -10,7 +10,6 @@ from replicad.security import signing_key
 from tests.unit.ansible.collection import plugin
 
 erasures = plugin("module_utils.erasures")
-filters = plugin("filter.erasures")
 erasure_key = plugin("plugin_utils.erasure_key")
 
 
@@ -19,14 +18,8 @@ def test_the_cli_can_sign_with_a_generated_key(tmp_path: Path) -> None:
     assert erasure_key.is_public_key(signing_key.load_erasure_signer(tmp_path / "erasure.key").verifier.line)
 
 
-def test_erasure_settings_replace_the_previous_ones(tmp_path: Path) -> None:
+def test_erasure_keys_are_found_in_a_config(tmp_path: Path) -> None:
     keys = [signing_key.generate("erasure", tmp_path / name) for name in "ab"]
-    plain = "cluster: c\nnodes:\n- name: n1\n"
-    config = filters.with_erasure_settings(f"erasure_keys: [{keys[0]}]\n{plain}", keys, [erasures.OLD_NODE_FILE])
-    assert yaml.safe_load(config) == yaml.safe_load(plain) | {
-        "erasure_keys": keys,
-        "erasures_file": "/etc/replicad/erasures.jsonl",
-    }
+    config = yaml.safe_dump({"cluster": "c", "erasure_keys": keys, "nodes": [{"name": "n1"}]})
     assert erasures.erasure_keys_in(config) == keys
     assert erasures.erasure_keys_in(f"#erasure_keys: [{keys[0]}]\nnodes:\n- public_key: {keys[1]}\n") == []
-    assert filters.with_erasure_settings(config, [], {}) == plain

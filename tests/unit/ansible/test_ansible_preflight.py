@@ -117,8 +117,7 @@ class Cluster:
             "id_key_fingerprint": load_id_key(self.fleet / "id.key").fingerprint,
         }
         for name in self.hosts.keys() - self.down:
-            text = "# Written by Ansible.\n" + yaml.safe_dump(config | {"node": name})
-            text = plugin("filter.erasures").with_erasure_settings(text, erasure_keys, {})
+            text = "# Written by Ansible.\n" + yaml.safe_dump(config | {"node": name, "erasure_keys": erasure_keys})
             plugin("modules.configure").configure(self.hosts[name], ca=None, tokens=None, config=text, reload=False)
 
     def install_erasure_keys(self, **settings: Any) -> list[str]:
@@ -533,14 +532,6 @@ def test_upgrade_cannot_skip_release_0_6(cluster: Cluster) -> None:
         preflight.preflight(site, "upgrade")
 
 
-def test_archiver_of_release_0_5_is_not_overlooked(cluster: Cluster) -> None:
-    marker = cluster.hosts["n1"].path("/opt/replicad-archive/pyvenv.cfg")
-    marker.parent.mkdir(parents=True)
-    marker.touch()
-    for playbook in ("deploy", "upgrade", "decommission"):
-        cluster.rejects(playbook, r"^n1 runs replicad 0\.5\. Upgrade")
-
-
 @pytest.mark.parametrize(
     ("file", "content", "reason"),
     [
@@ -700,6 +691,7 @@ def test_unsigned_orders_cause_a_warning(cluster: Cluster, playbook: str) -> Non
     for place, directory in directories.items():
         (directory / "erasures.jsonl").write_text("{}\n")
         assert f"on {place} contains erasure orders" in cluster.check(playbook).warnings[0]
+        cluster.rejects("restore", f"on {place} contains erasure orders")
         (directory / "erasures.jsonl").write_text("")
         assert cluster.check(playbook).warnings == []
 

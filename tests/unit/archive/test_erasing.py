@@ -35,7 +35,7 @@ def checks(root: Path) -> list[str]:
 
 def eraser_for(root: Path, orders: Orders) -> FileEraser:
     eraser = FileEraser(Directory(root))
-    eraser.book = OrderBook(legacy=list(orders), logged=orders.chain)
+    eraser.book = OrderBook(orders=orders, obeyed=list(orders), logged=orders.chain)
     return eraser
 
 

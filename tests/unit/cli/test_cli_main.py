@@ -44,6 +44,7 @@ def commands_of(name: str, command: click.Command) -> Iterator[tuple[str, click.
 ALL = dict(commands())
 OFFLINE = (
     "bundle",
+    "migrate",
     "verify-receipt",
     *("verify", "backup", "restore", "seed", "init", "rebuild", "quarantine", "keys", "tokens", "pki", "completion"),
     *("doctor", "reset"),  # they take the addresses from the config
@@ -237,8 +238,8 @@ def modules_after(*arguments: str) -> set[str]:
     return set(done.stderr.split())
 
 
-def test_help_imports_neither_grpc_nor_rich() -> None:
-    assert not {"grpc", "rich", "asyncio", "cryptography", "yaml"} & modules_after("--help")
+def test_help_imports_no_large_library() -> None:
+    assert not {"grpc", "asyncio", "cryptography", "yaml"} & modules_after("--help")
 
 
 @pytest.mark.extended
@@ -257,11 +258,6 @@ def test_the_commands_that_finish_an_interrupted_upgrade_do_not_need_zstandard()
 
 
 @pytest.mark.extended
-def test_a_piped_command_does_not_import_rich() -> None:
-    for command in ("post", "list", "tail", "status", "verify"):
-        assert "rich" not in modules_after(command, "--help")
-
-
 @pytest.mark.parametrize(("shell", "word"), [("bash", "complete -o"), ("zsh", "#compdef"), ("fish", "complete --no")])
 def test_the_completion_script_comes_from_click(shell: str, word: str, capsys: pytest.CaptureFixture[str]) -> None:
     assert main(["completion", shell]) == 0

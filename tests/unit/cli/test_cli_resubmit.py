@@ -14,7 +14,7 @@ from replicad.client import Posted, Principal, Record
 from replicad.config.model import Config
 from replicad.errors import Applied, ExitCode, IdConflict, Unauthorized
 
-CONFIG = cast(Config, SimpleNamespace(cluster="test", erasure_keys=(), erasures_file="", data_dir="/nonexistent"))
+CONFIG = cast(Config, SimpleNamespace(cluster="test", erasure_keys=(), data_dir="/nonexistent"))
 
 
 class Log(AbstractAsyncContextManager["Log"]):

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from replicad.client.hints import explanation_json, explanation_of
+from replicad.client.explanation import explanation_json, explanation_of
 from replicad.query.hints import HintCode
 from replicad.v1 import log_pb2 as pb
 

@@ -12,7 +12,8 @@ import pytest
 
 from replicad.client import AsyncClient, Explanation, Unavailable
 from replicad.client.cursor import Range
-from replicad.client.hints import PROBE_CALLS, explanation_of, further_hints
+from replicad.client.explanation import explanation_of
+from replicad.client.hints import PROBE_CALLS, further_hints
 from replicad.client.read import reading
 from replicad.client.read.cursors import Search
 from replicad.query.event import LINE_TIME, MAYBE_PROGRAM

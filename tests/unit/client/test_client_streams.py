@@ -12,7 +12,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from replicad.client import AsyncClient, BadRequest, Forbidden, Unavailable
-from replicad.client.hints import check_explained, explanation_of
+from replicad.client.consistency import check_explained
+from replicad.client.explanation import explanation_of
 from replicad.client.principal import KnownPrincipal
 from replicad.client.read.reading import record_at
 from replicad.client.settings import client_stream

@@ -38,7 +38,6 @@ OTHER_VALUES: dict[str, Any] = {
     "search.event_time": ["created_at"],
     "revoked_tls_keys": ["sha256:" + "a" * 64],
     "erasure_keys": [KEY.public],
-    "erasures_file": "/srv/erasures.jsonl",
     "allow_anonymous": True,
     "tokens_file": "/srv/tokens.yaml",
     "write_concern.default": "all",

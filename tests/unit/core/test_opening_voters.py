@@ -343,5 +343,5 @@ def test_worker_of_release_0_3_is_rejected_with_the_remedy_and_its_promise_does_
     script = opening(stored(), nodes=OLD)
     script.receive("n2", replace(promise("n2"), format=0))
     assert script.outbox[-1] == Hangup("n2", "format")
-    assert script.machine.workers["n2"].fault == "n2 runs release 0.3 or older; upgrade it one release at a time"
+    assert script.machine.workers["n2"].fault == "n2 runs a release that is too old; upgrade it one release at a time"
     assert script.machine.log.tip == 0

@@ -18,7 +18,7 @@ from replicad.errors import (
     StorageFull,
     Unavailable,
 )
-from replicad.gateway.claims import CURRENT_PEER
+from replicad.gateway.client_address import CURRENT_PEER
 from replicad.gateway.groups import GROUP_POSTS, PostGroups
 from replicad.gateway.ingest import error_for_sender
 from replicad.v1 import log_pb2 as pb

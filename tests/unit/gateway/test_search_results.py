@@ -12,11 +12,11 @@ from urllib.parse import unquote
 
 import pytest
 
-from replicad.client.hints import Explanation, explanation_of
+from replicad.client.explanation import Explanation, explanation_of
 from replicad.errors import BadRequest, ErrorVariant, RateLimited, Unavailable
-from replicad.gateway.buckets import count_in_buckets
 from replicad.gateway.cluster import should_retry
 from replicad.gateway.csv_results import _rows
+from replicad.gateway.histogram import count_in_buckets
 from replicad.gateway.limits import TokenLimits
 from replicad.gateway.requests import CountOptions
 from replicad.gateway.search_results import (

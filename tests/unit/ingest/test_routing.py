@@ -7,9 +7,9 @@ from contextvars import copy_context
 import pytest
 from yarl import URL
 
-from replicad.client.hints import Explanation
+from replicad.client.explanation import Explanation
 from replicad.errors import BadRequest, Forbidden
-from replicad.gateway.claims import CURRENT_PEER, ClaimingConnections
+from replicad.gateway.client_address import CURRENT_PEER, ClaimingConnections
 from replicad.gateway.search_results import HEADER_BYTES, explanation_headers
 from replicad.ingest.entry import Entry, SenderIdentity, id_after_conflict, messages_of
 from replicad.ingest.options import Query, batch_parser, batch_routing

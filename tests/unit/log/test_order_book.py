@@ -167,12 +167,11 @@ def test_forged_signatures_cannot_displace_a_valid_one() -> None:
         assert decode_order(book.encoded[0]) == order
 
 
-def test_file_of_the_previous_release_supplies_the_links() -> None:
+def test_file_of_unsigned_orders_supplies_the_links() -> None:
     orders, chain = history(1, 2)
-    legacy = parse_order_file(b"\r\n".join(order.line for order in orders) + b"\n" + unsigned(3).line, pytest.fail)
-    book = OrderBook(legacy=legacy, logged=chain)
-    assert (list(book.erasable), list(book.trusted), book.pending) == (orders, legacy, [])
-    assert book.orders == tuple(orders)  # the uncommitted one can still be withdrawn from the file
+    saved = parse_order_file(b"\r\n".join(order.line for order in orders) + b"\n" + unsigned(3).line, pytest.fail)
+    book = OrderBook(KEYS, saved, logged=chain)
+    assert (list(book.committed), list(book.trusted), book.pending) == (orders, [], [])
 
 
 @pytest.mark.parametrize(

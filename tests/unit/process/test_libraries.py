@@ -29,5 +29,5 @@ def test_every_library_of_the_server_extra_is_checked() -> None:
         # The bundled runtime omits RECORD files, so a library without top_level.txt can be found only by name.
         names = distributions.get(module) or [distribution(module).name]
         checked.update(map(canonicalize_name, names))
-    unchecked = {"click", "cryptography", "grpcio", "protobuf", "rich", "uvloop"}  # always installed, or optional
+    unchecked = {"click", "cryptography", "grpcio", "protobuf", "uvloop"}  # always installed, or optional
     assert checked == {canonicalize_name(requirement.name) for requirement in SERVER} - unchecked

@@ -72,7 +72,9 @@ def test_an_abstract_socket_is_reached_too(monkeypatch: pytest.MonkeyPatch) -> N
 
 
 @pytest.mark.parametrize("address", [None, "", "/nonexistent/notify"])
-def test_nothing_is_sent_without_a_service_manager(address: str | None, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_nothing_is_sent_without_a_service_manager(
+    address: str | None, systemd: socket.socket, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.delenv("NOTIFY_SOCKET", raising=False)
     if address is not None:
         monkeypatch.setenv("NOTIFY_SOCKET", address)
@@ -81,6 +83,9 @@ def test_nothing_is_sent_without_a_service_manager(address: str | None, monkeypa
     notifier.status("alone")
     notifier.watchdog()
     notifier.stopping()
+    systemd.setblocking(False)
+    with pytest.raises(BlockingIOError):
+        systemd.recv(100)
 
 
 def test_a_vanished_service_manager_is_ignored(systemd: socket.socket) -> None:

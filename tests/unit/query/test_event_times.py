@@ -6,8 +6,8 @@ import json
 
 import pytest
 
-from replicad.client.lines.defaults import LineDefaults
 from replicad.query.event import ASSUMED_YEAR, EVENT_TIME, LINE_TIME, UNDATED, Event
+from replicad.query.line_defaults import LineDefaults
 from tests.support.queries import event_time_ms, event_with
 
 T = "2025-03-14T09:30:00Z"

@@ -12,7 +12,7 @@ from unittest.mock import patch
 
 import pytest
 
-from replicad.client.hints import explanation_of
+from replicad.client.explanation import explanation_of
 from replicad.errors import BadRequest, OffsetExpired, Unavailable
 from replicad.log.base import RetentionRecord
 from replicad.query.filters import Filter

@@ -13,7 +13,8 @@ import pytest
 
 from replicad.admin.erasure import Terms
 from replicad.client.cursor import Range
-from replicad.client.hints import explanation_of, result_hints
+from replicad.client.explanation import explanation_of
+from replicad.client.hints import result_hints
 from replicad.client.read.timeline import Timeline
 from replicad.errors import BadRequest
 from replicad.ingest.entry import Entry

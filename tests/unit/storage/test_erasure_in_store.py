@@ -38,7 +38,7 @@ def orders_for(*offsets: int, time_ms: int = TIME_MS) -> Orders:
 
 def book_of(orders: Orders) -> OrderBook:
     """Return a book in which the orders are trusted, and the first is committed."""
-    return OrderBook(legacy=list(orders), logged=orders.up_to(1).chain)
+    return OrderBook(orders=orders, obeyed=list(orders), logged=orders.up_to(1).chain)
 
 
 class Log:
@@ -181,7 +181,7 @@ def test_untrusted_order_is_reported_only_if_it_explains_an_erased_record(log: L
     assert obeyed_untrusted(log.store, book, size=2) == {planted}
 
     genuine = make_order([(1, TIME_MS)], by="bo", reason="case 18")
-    assert obeyed_untrusted(log.store, OrderBook(orders=[planted], legacy=[genuine]), size=2) == set()
+    assert obeyed_untrusted(log.store, OrderBook(orders=[planted, genuine], obeyed=[genuine]), size=2) == set()
 
 
 def test_corrupt_stored_order_is_skipped_and_rewritten(log: Log) -> None:

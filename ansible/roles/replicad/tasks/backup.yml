@@ -36,9 +36,7 @@
 
     - name: Copy and verify the log
       replicad.cluster.cli:
-        arguments: >-
-          {{ ['backup', '--out', replicad_backup_temp_dir.path]
-             + (['--temporary'] if replicad_host.versions['replicad-cli'] | default('0') is version('0.8', '>=') else []) }}
+        arguments: [backup, --out, "{{ replicad_backup_temp_dir.path }}", --temporary]
         background: true
       register: replicad_backup_result
 

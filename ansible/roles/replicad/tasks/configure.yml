@@ -19,9 +19,7 @@
     issuer_cas: "{{ _replicad_issuer_cas.values() | list }}"
     revoked: "{{ replicad_preflight.revoked }}"
     revoked_tls_keys: "{{ replicad_preflight.unused_tls_keys }}"
-    config: >-
-      {{ lookup('ansible.builtin.template', 'replicad.yaml.j2')
-         | replicad.cluster.with_erasure_settings(replicad_preflight.erasure_keys, replicad_host.order_files) }}
+    config: "{{ lookup('ansible.builtin.template', 'replicad.yaml.j2') }}"
     reload: "{{ replicad_reloads | default(false) }}"
 
 - name: Set or remove the proxy for outside timestamps

@@ -102,10 +102,6 @@
           {% for note in replicad_restore_result.notes %}
           WARNING: {{ note }}
           {% endfor %}
-          {% if _replicad_old_orders_file is exists %}
-          WARNING: the unsigned orders from release 0.6 were not applied. To sign and apply them, run:
-          replicad-cli erase --orders {{ _replicad_old_orders_file }} --signing-key KEY --sign-new --file {{ _replicad_orders_file }}
-          {% endif %}
   always:
     - name: Remove the copy of the backup
       ansible.builtin.file:

@@ -102,9 +102,6 @@ _replicad_id_key: "{{ lookup('ansible.builtin.file', _replicad_id_key_file) | tr
 # The copies that `replicad-cli erase` saves.
 _replicad_orders_file: "{{ replicad_fleet_dir }}/erasure.orders"
 
-# The unsigned orders of release 0.6.
-_replicad_old_orders_file: "{{ replicad_fleet_dir }}/erasures.jsonl"
-
 _replicad_config:
   cluster: "{{ replicad_cluster }}"
   node: "{{ replicad_node }}"

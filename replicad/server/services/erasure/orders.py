@@ -150,17 +150,8 @@ class OrderKeeper:
         config = self._node.config
         if config is self._config:
             return
-        warnings: list[str] = []
-        configured = await asyncio.to_thread(order_book_of, config, warnings.append)
-        if config.erasures_file:
-            warnings.append(
-                "erasures_file is deprecated; sign its orders with `replicad-cli erase --orders`, and remove it"
-            )
-        for text in warnings[-2:]:
-            self._node.logger.warning("erasures_file", text)
-        await self._update(
-            lambda book: OrderBook(configured.keys, book.orders, legacy=configured.legacy, logged=book.committed.chain)
-        )
+        keys = order_book_of(config).keys
+        await self._update(lambda book: OrderBook(keys, book.orders, logged=book.committed.chain))
         self._config = config
         self._peer_digests.clear()  # a new key can make their orders acceptable
 

@@ -132,7 +132,7 @@ class ErasureService(Service):
             return "replication has stopped at an erasure that no key in erasure_keys has signed"
         book = self._store.order_book
         # Other uncommitted orders, such as one that a stolen key has signed, have had no effect and never will.
-        if uncommitted := {*book.legacy, *self._obeyed_untrusted} - book.signed - set(book.committed):
+        if uncommitted := self._obeyed_untrusted - book.signed - set(book.committed):
             return f"{count_text(len(uncommitted), 'erasure order')} cannot be committed without a trusted signature"
         # An order whose erasure record has expired covers only expired records, so no node needs it any longer.
         expired = book.committed.up_to(self._expired_orders)

@@ -180,7 +180,7 @@ class ReadingService(Service):
 def _reject_old_client(request: pb.ListRequest | pb.TailRequest) -> None:
     """Raise BadRequest if the client is too old to decode blocks. Such a client would otherwise see an empty log."""
     if not request.blocks:
-        raise BadRequest("clients older than replicad 0.6 are no longer supported; upgrade the client")
+        raise BadRequest("the client is too old for this node; upgrade it")
 
 
 def _has_only_system_records(batches: Sequence[Batch]) -> bool:

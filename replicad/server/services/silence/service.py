@@ -204,7 +204,7 @@ class SilenceService(Service):
 
     async def _share_with(self, peer: str) -> None:
         request = self._sightings.message().SerializeToString()
-        with suppress(ServiceError, PeerError):  # the peer is down or runs 0.8, and the status reports either
+        with suppress(ServiceError, PeerError):  # the peer is down, which the status reports
             response = await call_node(peer, rpcs.PEER_SIGHTINGS, request, config=self._node.config, tls=self._node.tls)
             self._merge(parse_peer(replication_pb2.Sightings, response))
 

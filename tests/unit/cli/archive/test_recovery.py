@@ -236,7 +236,7 @@ def test_module_returns_problems_instead_of_failing(site: Site) -> None:
         return str(result["problem"])
 
     assert "-e replicad_restore_policy=FILE" in problem(policies=[])
-    assert "0.8 or later" in problem(variables={"PATH": "/nonexistent"})
+    assert "is not installed" in problem(variables={"PATH": "/nonexistent"})
     site.last_file.write_bytes(b"garbage")
     assert "-e replicad_restore_before=3" in problem()
     shutil.rmtree(site.root)

@@ -1,4 +1,4 @@
-"""The time zone, year and program that a sender states for lines that omit them. The gateway uses this too.
+"""The time zone, year and program that a sender states for lines that omit them.
 
 They are stored as headers but left out of derived IDs, so that changing them cannot duplicate a line.
 """

@@ -1,0 +1,57 @@
+"""The ``replicad-cli migrate`` command, which converts the unsigned erasure orders of release 0.6."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import click
+
+from replicad.cli.errors import Failure
+from replicad.cli.options import FilePath, OutputPath, Session, epilog, output_option
+from replicad.cli.output import Output, confirm
+from replicad.errors import ExitCode
+from replicad.log.order_book import sign_order
+from replicad.security.order_files import read_orders, save_orders
+from replicad.security.signing_key import load_erasure_signer
+from replicad.text.human import count_text, escape_text
+
+
+@click.command(
+    "migrate",
+    epilog=epilog(
+        "JSON fields: reason, by, records.",
+        """\
+Examples:
+  # Sign the old orders, which needs no running node
+  replicad-cli migrate erasures.jsonl --cluster prod \\
+      --signing-key erasure.key --out erasure.orders""",
+    ),
+)
+@click.argument("path", metavar="FILE", type=FilePath())
+@click.option("--cluster", required=True, metavar="NAME", help="The cluster's name, as in its configuration.")
+@click.option("--signing-key", required=True, type=FilePath(), metavar="FILE", help="The private erasure key.")
+@click.option("--out", required=True, type=OutputPath(), metavar="FILE", help="Append the signed orders to this file.")
+@click.option("--yes", is_flag=True, help="Do not ask for confirmation.")
+@output_option
+@click.pass_obj
+def command(session: Session, *, path: Path, cluster: str, signing_key: Path, out: Path, yes: bool) -> None:
+    """Sign the erasure orders of release 0.6.
+
+    FILE is the former erasures_file. Review the orders that the command lists, because anyone who could write to that
+    file could have added one. Pass the result to `erase --orders` or `restore --orders`.
+    """
+    output = Output(session)
+    signer = load_erasure_signer(signing_key)
+    invalid_lines: list[str] = []
+    orders = read_orders(path, invalid_lines.append)
+    if invalid_lines:
+        remedy = "correct the file, or use the copy on another node"
+        raise Failure(f"Nothing was signed: {invalid_lines[0]}", exit_code=ExitCode.CONFIG, remedy=remedy)
+    for order in orders:
+        text = f"{order.reason} (by {order.by}): {count_text(len(order.offsets), 'record')}"
+        output.show(escape_text(text), {"reason": order.reason, "by": order.by, "records": len(order.offsets)})
+    output.flush()
+    if not yes:
+        confirm(f"Sign {count_text(len(orders), 'erasure order')} for cluster {escape_text(cluster)}?", "sign")
+    save_orders(out, [sign_order(order, cluster=cluster, key_id=signer.key_id, sign=signer.sign) for order in orders])
+    output.hint(f"saved the signed orders in {out}; once the nodes run, submit them with `replicad-cli erase --orders`")
