@@ -18,7 +18,7 @@ var Scorer = {
 
   score([page, _title, _anchor, _description, score, _file, kind]) {
     // Most readers are looking for the manual, so rank the changelog, decision records and source files last.
-    if (/^(CHANGELOG|docs\/understand\/adr\/|files\/)/.test(page)) {
+    if (/^(CHANGELOG|docs\/internals\/adr\/|files\/)/.test(page)) {
       return score / 4;
     }
     // Rank heading and object matches above matches in body text.

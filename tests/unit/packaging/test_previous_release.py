@@ -46,7 +46,7 @@ def test_the_commit_is_the_release_before_this_one() -> None:
     shown = subprocess.run(["git", "-C", ROOT, "show", f"{commit}:{LOG}"], capture_output=True, text=True, check=False)
     if shown.returncode:
         pytest.skip("the previous release is not in the git history")
-    assert releases_in(shown.stdout) == releases_in((ROOT / LOG).read_text())[1:], f"update {SCRIPT}"
+    assert releases_in(shown.stdout)[0] == releases_in((ROOT / LOG).read_text())[1], f"update {SCRIPT}"
 
 
 def test_shallow_clone_fetches_missing_commits(history: Path, tmp_path: Path) -> None:

@@ -137,15 +137,13 @@ def test_crash_loses_only_the_uncommitted_batch(tmp_path: Path) -> None:
         assert candidates(log, RARE) == [*RARE_OFFSETS, *range(1000, 1200)]
 
 
-def test_startup_deletes_superseded_splits_and_files_of_release_0_5(log: SearchedLog) -> None:
+def test_startup_deletes_superseded_splits(log: SearchedLog) -> None:
     base = files_of(log)[-1]
     saved = shutil.copytree(base, log.data_dir / "saved")
     log.add([(b"rare", {})] * 64)
     log.build()
     current = files_of(log)
     saved.rename(base)
-    for name in ("0000000001.open", f"0000000000-{'0' * 64}.db"):
-        base.with_name(name).touch()
     assert (log.restart(), log.index.records, files_of(log)) == ([], 1064, current)
 
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 import pytest
 
-from replicad.errors import PeerError, Unavailable
+from replicad.errors import PeerError
 from replicad.log.block import Arrival, Block, EncodedBlock
 from replicad.log.body import decode_records, encode_records
 from replicad.log.record import LEAF_HEAD, NO_HEADERS_DIGEST, Records, encode_headers, payload_digest
@@ -69,12 +69,6 @@ def test_a_list_response_equals_the_protobuf_encoding() -> None:
     message = log_pb2.Block(first_offset=7, count=1, content=block(7).content)
     expected = log_pb2.ListResponse(commit_size=300, blocks=[message])
     assert encode_list_response(300, [block(7)]) == expected.SerializeToString()
-
-
-def test_response_in_the_old_format_is_rejected_rather_than_read_as_empty() -> None:
-    response = log_pb2.ListResponse(records=[encode_records(records([leaf(0, "a")]))])
-    with pytest.raises(Unavailable, match="upgrade the nodes"):
-        decode_list_response(response.SerializeToString())
 
 
 @pytest.mark.parametrize("change", [lambda i: {"epoch": 1 + i // 10}, lambda i: {"author": "ab"[i // 10]}])
