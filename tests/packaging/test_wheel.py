@@ -31,6 +31,12 @@ PAGE = "docs/operate/packages.md"
 PYTHONS = ("3.11", "3.12", "3.13", "3.14", "3.15")
 CURL = 'curl --fail -H "Authorization: Bearer $AUTH_TOKEN" --data-binary hello "$REPLICAD_HTTP/v1/messages"'
 ARCHIVE = "replicad-cli consumers add archive --from start && replicad-archive run --once replicad-dev/archive"
+ALERT = """\
+echo 'rules: {unknown-user: {query: "event.action:ssh_invalid_user", show: [user.name]}}' >rules.yaml
+echo "$(date -Iseconds) web-1 sshd[7]: Invalid user mira from 192.0.2.7 port 4022" >auth.log
+replicad-cli rules run rules.yaml && replicad-cli import auth.log --state import-state --modified-since 1d &&
+    replicad-cli rules run rules.yaml && replicad-cli alerts
+"""
 WRONG = """\
 from replicad.client import Client
 with Client() as client:
@@ -62,7 +68,7 @@ def directory(tmp_path: Path) -> Path:
 
 
 def try_cluster(dev: str, directory: Path) -> None:
-    """Post, archive and list a message with the cluster that the command starts, and stop it with Ctrl-C."""
+    """Post, archive, import and raise an alert with the cluster that the command starts, and stop it with Ctrl-C."""
     first = free_base_port(10)
     cluster = start(f"exec {dev} --base-port {first}", directory)
     env = directory / "replicad-dev/env"
@@ -70,6 +76,7 @@ def try_cluster(dev: str, directory: Path) -> None:
     assert cluster.poll() is None, cluster.communicate()[0]
     said = run(f". replicad-dev/env && {CURL} && {ARCHIVE} && replicad-cli list", directory)
     assert "hello" in said.splitlines()[-1]
+    assert "mira" in run(f". replicad-dev/env; {ALERT}", directory).splitlines()[-1]
     cluster.send_signal(signal.SIGINT)
     assert cluster.wait() == 0
 
@@ -105,6 +112,12 @@ def test_pipx_and_pip_install_a_clone(tmp_path: Path) -> None:
     try_cluster(f"env PIPX_HOME={tmp_path}/pipx {tmp_path}/tools/bin/{pipx}", clone)
     run(f"cd clone; {'; '.join(install)}", tmp_path)
     assert run("replicad-venv/bin/replicad --version", tmp_path) == f"replicad {__version__}\n"
+
+
+def test_pip_installs_from_a_git_url(tmp_path: Path) -> None:
+    requirement = f"replicad[gateway,archive,rules] @ git+file://{ROOT}"
+    run(f"python3.11 -m venv replicad-venv && replicad-venv/bin/pip install '{requirement}'", tmp_path)
+    try_cluster("replicad-venv/bin/replicad dev", tmp_path)
 
 
 @pytest.mark.parametrize("grpcio", [f"grpcio=={OLDEST_GRPCIO}", "grpcio"], ids=["oldest", "newest"])

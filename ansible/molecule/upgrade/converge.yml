@@ -1,4 +1,14 @@
 ---
+- name: Provide a directory for the scheduled import
+  hosts: web-1
+  gather_facts: false
+  tasks:
+    - name: Create the directory
+      ansible.builtin.file:
+        path: /srv/logs
+        state: directory
+        mode: "0755"
+
 - name: Deploy the previous release with its own collection
   hosts: replicad_master
   gather_facts: false

@@ -35,6 +35,27 @@
     - name: Start a client
       ansible.builtin.include_tasks: ../shared/tasks/load_start.yml
 
+- name: Log numbered lines to a file and to the journal
+  hosts: web-1
+  gather_facts: false
+  tasks:
+    - name: Start logging
+      ansible.builtin.command:
+        argv: [systemd-run, --unit=numbers, --property=SyslogIdentifier=numbers, python3, -u, -c, "{{ program }}"]
+      vars:
+        program: |
+          import datetime, itertools, time
+          for number in itertools.count():
+              with open("/srv/logs/app.log", "a") as file:
+                  print(datetime.datetime.now(datetime.timezone.utc).isoformat(), "line", number, file=file)
+              print("line", number)
+              time.sleep(0.2)
+      changed_when: true
+
+    - name: Import the first lines with the previous release # noqa: command-instead-of-module
+      ansible.builtin.shell: sleep 2 && systemctl start replicad-import@files
+      changed_when: true
+
 - name: Run the upgrade in check mode
   hosts: replicad
   gather_facts: false

@@ -43,6 +43,43 @@
         ca_path: /etc/replicad-gateway/ca.crt
         use_proxy: false
 
+- name: Check that every numbered line was stored exactly once
+  hosts: web-1
+  gather_facts: false
+  tasks:
+    # The first start may only wait for a run that began before the last line was written.
+    - name: Stop logging, and import the rest # noqa: command-instead-of-module
+      ansible.builtin.shell: |
+        set -e
+        systemctl stop numbers
+        systemctl start replicad-import@files
+        systemctl start replicad-import@files
+      changed_when: true
+
+    - name: Read the lines
+      ansible.builtin.command: "{{ item }}"
+      loop: [cat /srv/logs/app.log, journalctl --identifier numbers --output cat]
+      register: verify_sources
+      changed_when: false
+
+    - name: Compare them with the log
+      replicad.cluster.cli:
+        arguments: "{{ ['list'] + selections[index] }}"
+        addresses: "{{ load_addresses }}"
+        token: "{{ lab_token }}"
+        read_only: true
+      delegate_to: log-1
+      vars:
+        selections: [[--stream, files], [--stream, journal, "SYSLOG_IDENTIFIER:numbers"]]
+        written: "{{ verify_sources.results[index].stdout | regex_findall('line [0-9]+') }}"
+      loop: [file, journal]
+      loop_control:
+        index_var: index
+      register: verify_lines
+      until: written | length > 100 and verify_lines.objects | map(attribute='text') | map('regex_search', 'line [0-9]+') == written
+      retries: 30
+      delay: 2
+
 - name: Check that the archive continues across the upgrade
   ansible.builtin.import_playbook: ../shared/verify_archive.yml
 

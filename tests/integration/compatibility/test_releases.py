@@ -37,9 +37,9 @@ since_07 = pytest.mark.parametrize("release", [name for name in RELEASES if name
 CONFIG = "--config=cluster/node-1/replicad.yaml"
 
 
-def extract(release: str, directory: Path) -> None:
-    fixture = VECTORS / f"release-{release}" / "cluster.tar.gz"
-    subprocess.run(["tar", "--extract", "--file", fixture], cwd=directory, check=True)
+def extract(release: str, directory: Path, fixture: str = "cluster") -> None:
+    file = VECTORS / f"release-{release}" / f"{fixture}.tar.gz"
+    subprocess.run(["tar", "--extract", "--file", file], cwd=directory, check=True)
 
 
 def migrate(directory: Path) -> None:
@@ -57,9 +57,9 @@ def migrate(directory: Path) -> None:
 class Release:
     """A copy of a release's files, with the current programs to read them."""
 
-    def __init__(self, name: str, directory: Path) -> None:
+    def __init__(self, name: str, directory: Path, fixture: str = "cluster") -> None:
         self.directory = directory
-        extract(name, directory)
+        extract(name, directory, fixture)
         if name == "0.6":
             migrate(directory)
         nodes = load(directory / "cluster").nodes

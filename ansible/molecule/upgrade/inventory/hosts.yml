@@ -6,6 +6,7 @@ all:
     replicad_audit_events: [reads]
     replicad_erasure: true
     replicad_archive_every: 5s
+    replicad_imports: [{name: files, from: /srv/logs}]
     versions:
       old: "{{ (lookup('fileglob', lab_project ~ '/build/deb-previous/replicad_*.deb') | basename).split('_')[1] }}"
       new: "{{ (lookup('fileglob', lab_project ~ '/build/deb/replicad_*.deb') | basename).split('_')[1] }}"
@@ -28,3 +29,6 @@ all:
       hosts:
         log-1:
         web-1: {replicad_archive_consumer: vault, replicad_archive_target: /srv/archive}
+    replicad_journals:
+      hosts:
+        web-1:
