@@ -23,8 +23,7 @@ from replicad.text.human import count_text, escape_text
         """\
 Examples:
   # Sign the old orders, which needs no running node
-  replicad-cli migrate erasures.jsonl --cluster prod \\
-      --signing-key erasure.key --out erasure.orders""",
+  replicad-cli migrate old.jsonl --cluster prod --signing-key k --out orders""",
     ),
 )
 @click.argument("path", metavar="FILE", type=FilePath())
