@@ -18,10 +18,13 @@ from replicad.admin.peers import cluster_checkpoint, peer_config, repair_client
 from replicad.config.model import Config
 from replicad.errors import CommandRejected, ExitCode, OffsetExpired, Unavailable
 from replicad.log.checkpoint import is_of_log
-from replicad.log.erasure import Order
+from replicad.log.erasure import Order, Orders
+from replicad.log.order_book import OrderBook
 from replicad.progress import ReportProgress
 from replicad.security.keyring import keyring_of
 from replicad.security.order_files import order_book_of
+from replicad.storage.data_dir import open_log
+from replicad.storage.erasure import find_unerased
 from replicad.storage.restore import NewLog, check_source, restore
 from replicad.storage.trust_anchors import TrustAnchors
 from replicad.storage.verify import VerificationReport
@@ -122,8 +125,8 @@ def check_orders(
         raise CommandRejected(
             f"Nothing was restored: no key in erasure_keys has signed {count_text(len(untrusted), 'saved order')} for "
             f"cluster {config.cluster}, so the erased content would return",
-            remedy="add the public key to erasure_keys, and sign any unsigned orders with `replicad-cli migrate`; if "
-            "the orders are not yours, pass --skip-untrusted-orders",
+            remedy="add the public key to erasure_keys; if the orders are unsigned or signed for another cluster name, "
+            "sign them with `replicad-cli migrate`; if they are not yours, pass --skip-untrusted-orders",
             exit_code=ExitCode.CONFIG,
         )
 
@@ -167,8 +170,26 @@ def plan_join(config_file: Path, backup: Path, trust_anchors: TrustAnchors, *, p
         raise unusable(reason, ExitCode.CONFIG)
     if not current.covers(claims.root):
         raise unusable("contains records that the cluster's log does not have", ExitCode.VERIFY_FAILED)
-    orders = asyncio.run(repair_client(config).all_orders())
+    orders, logged = asyncio.run(repair_client(config).all_orders())
+    _require_erasable(backup, order_book_of(config).including(orders, logged=logged))
     return JoinPlan(claims.log_id, replace(trust_anchors, current=current), orders)
+
+
+def _require_erasable(backup: Path, book: OrderBook) -> None:
+    """Raise CommandRejected if the backup has content that the cluster has erased, and that this node would keep."""
+    untrusted = Orders(order for order in book.committed if order not in book.trusted)
+    if not untrusted:
+        return
+    with open_log(backup) as log:
+        offsets = list(dict.fromkeys(untrusted.offsets_in(range(log.begin, log.size()))))
+        if all(offset is None for _, offset in find_unerased(log, untrusted, offsets)):
+            return
+    raise CommandRejected(
+        f"Nothing was restored: the cluster has erased content of {backup} under an order that no key in erasure_keys "
+        "has signed, so that content would return",
+        remedy="add the public key to erasure_keys, or submit signed orders with `replicad-cli erase --orders FILE`",
+        exit_code=ExitCode.CONFIG,
+    )
 
 
 def _require_stopped(config: Config) -> None:

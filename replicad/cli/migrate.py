@@ -39,6 +39,10 @@ def command(session: Session, *, path: Path, cluster: str, signing_key: Path, ou
     FILE is the former erasures_file. Review the orders that the command lists, because anyone who could write to that
     file could have added one. Pass the result to `erase --orders` or `restore --orders`.
     """
+    if not cluster:
+        raise click.UsageError("--cluster is empty; use the value of `cluster` in the nodes' configuration")
+    if out.resolve() == path.resolve():
+        raise click.UsageError("--out is the input file; choose another file, so that the original stays unchanged")
     output = Output(session)
     signer = load_erasure_signer(signing_key)
     invalid_lines: list[str] = []
@@ -53,4 +57,6 @@ def command(session: Session, *, path: Path, cluster: str, signing_key: Path, ou
     if not yes:
         confirm(f"Sign {count_text(len(orders), 'erasure order')} for cluster {escape_text(cluster)}?", "sign")
     save_orders(out, [sign_order(order, cluster=cluster, key_id=signer.key_id, sign=signer.sign) for order in orders])
-    output.hint(f"saved the signed orders in {out}; once the nodes run, submit them with `replicad-cli erase --orders`")
+    output.note(f"saved the orders in {out}, signed for cluster {escape_text(cluster)}")
+    output.note(f"add {signer.verifier.line} to erasure_keys on every node, or a restore would undo these erasures")
+    output.note(f"once the nodes run, submit the signatures with `replicad-cli erase --orders {out}`")

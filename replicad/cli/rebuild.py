@@ -64,7 +64,7 @@ def command(session: Session, *, config_file: Path, drop_older: bool) -> None:
                 keyring=keyring_of(config),
                 fetch=client.batches,
                 base_of=client.base,
-                peer_orders=asyncio.run(client.all_orders()),
+                peer_orders=asyncio.run(client.all_orders())[0],
                 drop_older=drop_older,
                 progress=progress.show,
             )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from codecs import BOM_UTF8
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -23,6 +24,8 @@ def save_orders(path: Path, orders: Iterable[Order]) -> None:
     """Append orders to a file, creating it if necessary, and sync it. Raises KeyFileError."""
     try:
         with open(path, "ab", opener=private_opener) as file:
+            if file.tell() and not _may_have_orders(path):
+                raise KeyFileError(f"{path} exists, but is not a file of erasure orders; choose another file")
             # An interrupted write can have left an incomplete line, which must not swallow the next order.
             separator = b"\n" if file.tell() and not _ends_with_newline(path) else b""
             file.write(separator + b"".join(order.encode() + b"\n" for order in orders))
@@ -30,7 +33,12 @@ def save_orders(path: Path, orders: Iterable[Order]) -> None:
             os.fsync(file.fileno())
         sync_directory(path.parent)
     except OSError as exc:
-        raise KeyFileError(unwritable(path, exc, remedy="choose another --file")) from exc
+        raise KeyFileError(unwritable(path, exc, remedy="choose another file")) from exc
+
+
+def _may_have_orders(path: Path) -> bool:
+    with path.open("rb") as file:
+        return file.read(64).removeprefix(BOM_UTF8).lstrip(b"\0\r\n")[:1] in (b"", b"{")
 
 
 def _ends_with_newline(path: Path) -> bool:
@@ -48,8 +56,9 @@ def read_orders(path: Path, warn: Warn) -> list[Order]:
     files = sorted(path.glob(f"*{SUFFIX}")) if is_dir(path) else [path]
     orders = [order for file in files for order in _read(file, warnings.append)]
     if not orders:
+        cause = f" that can be read ({warnings[0]})" if warnings else ""
         raise KeyFileError(
-            f"{path} contains no erasure orders; specify the file that `replicad-cli erase` saved, unchanged"
+            f"{path} contains no erasure orders{cause}; specify the file that `replicad-cli erase` saved, unchanged"
         )
     for text in warnings:
         warn(text)
@@ -65,4 +74,4 @@ def _read(path: Path, warn: Warn) -> list[Order]:
     _, content = read_file(
         path, "order file", at_most=MAX_FILE_BYTES, if_missing="check the path", if_denied="chgrp {user} {path}"
     )
-    return parse_order_file(content, lambda text: warn(f"{path}: {text}"))
+    return parse_order_file(content.removeprefix(BOM_UTF8), lambda text: warn(f"{path}: {text}"))

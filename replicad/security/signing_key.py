@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Mapping, Sequence
+from contextlib import suppress
 from pathlib import Path
 from typing import NoReturn
 
@@ -106,6 +107,11 @@ def load_erasure_signer(path: Path) -> Signer:
         raise KeyFileError(f"{path}: key is encrypted; specify it as <(openssl pkey -in {path})")
     if b"PRIVATE KEY" not in pem:
         raise KeyFileError(f"{path}: no private key found; specify the file that `{create_command}` wrote")
+    name = KEY_NAME
+    with suppress(KeyFileError):  # a key from another tool has no name
+        name = _name_in(path, pem)
+    if name != KEY_NAME:
+        raise KeyFileError(f"{path} is the key of node {name}; specify the file that `{create_command}` wrote")
     return Signer(KEY_NAME, _parse_private(path, pem, create_command))
 
 
@@ -113,7 +119,7 @@ def _name_in(path: Path, pem: bytes) -> str:
     """Return the node name from the public key that precedes the PEM block. Raises KeyFileError if it is missing."""
     try:
         return parse_vkey(pem.partition(b"\n")[0].decode()).name
-    except (KeyFileError, UnicodeDecodeError) as exc:  # release 0.2 and openssl do not write this line
+    except (KeyFileError, UnicodeDecodeError) as exc:  # openssl does not write this line
         raise KeyFileError(f"{path}: file does not contain the node's name; add --node NAME") from exc
 
 

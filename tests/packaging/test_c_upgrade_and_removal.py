@@ -126,7 +126,7 @@ def test_a_purge_of_an_unused_installation_leaves_nothing_behind(single: Instanc
     single.host.ssh(f"{APT} install {PACKAGES}")
     assert "kept" not in single.host.output(f"{APT} purge replicad")
     left = "ls -d /etc/replicad* /var/lib/replicad* /lib/systemd/system/replicad* 2>/dev/null; true"
-    cli_units = ("checkpoint", "heartbeat", "import")
+    cli_units = ("checkpoint", "heartbeat", "import", "rules")
     assert all(any(unit in path for unit in cli_units) for path in single.host.output(left).split())
     single.host.ssh(f"{APT} purge replicad-cli replicad-runtime && test ! -e /usr/lib/replicad")
     assert single.host.output(left) == ""

@@ -28,7 +28,7 @@ from replicad.errors import (
 )
 from replicad.log.batch import Batch
 from replicad.log.checkpoint import Consistency, parse_checkpoint
-from replicad.log.erasure import Order
+from replicad.log.erasure import NO_CHAIN, Order, OrderChain
 from replicad.log.parsing import parse_peer, parse_request
 from replicad.net.calls import next_message
 from replicad.process.metric import Metric, Values
@@ -182,21 +182,27 @@ class RepairClient:
 
     async def orders(self, name: str, *, known_digests: Sequence[str] = ()) -> tuple[str, list[Order]]:
         """Fetch the digest of node ``name``'s erasure orders and, unless it is already known, the orders."""
-        request = OrdersRequest(known_digests=known_digests).SerializeToString()
-        data = await call_node(name, rpcs.PEER_ORDERS, request, config=self._config, tls=self._tls)
-        response = parse_peer(OrdersResponse, data)
+        response = await self._orders_response(name, known_digests)
         return response.digest, await asyncio.to_thread(orders_of, response)
 
-    async def all_orders(self) -> list[Order]:
-        """Fetch the erasure orders of all other nodes that respond."""
+    async def _orders_response(self, name: str, known_digests: Sequence[str] = ()) -> OrdersResponse:
+        request = OrdersRequest(known_digests=known_digests).SerializeToString()
+        data = await call_node(name, rpcs.PEER_ORDERS, request, config=self._config, tls=self._tls)
+        return parse_peer(OrdersResponse, data)
 
-        async def orders_or_nothing(name: str) -> list[Order]:
+    async def all_orders(self) -> tuple[list[Order], OrderChain]:
+        """Fetch the erasure orders of all other nodes that respond, and the longest chain that one has committed."""
+
+        async def orders_or_nothing(name: str) -> tuple[list[Order], OrderChain]:
             with suppress(ServiceError, PeerError):
-                return (await self.orders(name))[1]
-            return []
+                response = await self._orders_response(name)
+                return orders_of(response), OrderChain(response.erasures, response.chain_digest)
+            return [], NO_CHAIN
 
         peers = [node.name for node in self._config.nodes if node.name != self._config.node]
-        return [order for orders in await asyncio.gather(*map(orders_or_nothing, peers)) for order in orders]
+        results = await asyncio.gather(*map(orders_or_nothing, peers))
+        longest = max((chain for _, chain in results), default=NO_CHAIN)
+        return [order for orders, _ in results for order in orders], longest
 
     async def checkpoint(self, old_size: int) -> Consistency:
         """Fetch the latest checkpoint, and a consistency proof from ``old_size`` unless that is 0.

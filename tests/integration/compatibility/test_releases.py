@@ -20,6 +20,7 @@ import yaml
 from replicad.dev import DevCluster
 from replicad.dev.layout import load
 from replicad.errors import ExitCode
+from replicad.security.order_files import read_orders
 from replicad.wire.evidence import verify_evidence
 from tests.integration.compatibility.record import SECRET, VECTORS
 from tests.support.commandline import CommandLine
@@ -196,15 +197,20 @@ def test_period_verifies(release: Release) -> None:
 
 
 @only_06
-def test_new_node_catches_up_once_the_migrated_orders_are_submitted(release: Release) -> None:
+def test_node_joins_only_once_the_migrated_orders_are_submitted(release: Release) -> None:
     with release.running():
         eventually_true(lambda: "erasure_untrusted" in release.cli.run("status", "--output=json").out, what="a warning")
-        assert succeeds(release.cli, "erase", "--orders=erasure.orders", "--yes")[-1]["orders"] == [1]
-        assert "erasure_untrusted" not in release.cli.run("status", "--output=json").out
         release.cluster.kill("node-3")
         shutil.rmtree(release.cluster.node("node-3").data_dir)
+        join = ("restore", "early.backup", "--config=cluster/node-3/replicad.yaml", "--join")
+        assert "content would return" in release.cli.fails(ExitCode.CONFIG, *join)["message"]
+
+        release.cli.run("erase", "--orders=erasure.orders", "--yes")
+        succeeds(release.cli, *join)
+        assert SECRET.encode() not in stored_bytes(release.cluster.node("node-3").data_dir)
         release.cluster.start("node-3")
         wait_finished(release.cluster, 1)
+        assert "erasure_untrusted" not in release.cli.run("status", "--output=json").out
 
 
 @only_06
@@ -221,12 +227,37 @@ def test_former_setting_names_the_migration(tmp_path: Path) -> None:
     assert "replicad-cli migrate" in result.err
 
 
-@pytest.mark.parametrize(("extra_line", "options"), [(b"", ()), (b"{}\n", ("--yes",))], ids=["unconfirmed", "corrupt"])
-def test_migration_signs_nothing_doubtful(tmp_path: Path, extra_line: bytes, options: tuple[str, ...]) -> None:
+@pytest.mark.parametrize(
+    ("edit", "options", "reason"),
+    [
+        (bytes, (), "confirmation required"),
+        (lambda content: content + b"{}\n", ("--yes",), "line 2 is not a valid"),
+        (lambda content: content.decode().encode("utf-16"), ("--yes",), "line 1 is not a valid"),
+        (bytes, ("--yes", "--cluster="), "--cluster is empty"),
+        (bytes, ("--yes", "--out=erasure.orders"), "is the input file"),
+        (bytes, ("--yes", "--out=erasure.key"), "not a file of erasure orders"),
+        (bytes, ("--yes", "--signing-key=cluster/node-2/key"), "is the key of node node-2"),
+    ],
+)
+def test_migration_changes_nothing_if_its_input_is_doubtful(tmp_path, edit, options, reason):
     extract("0.6", tmp_path)
-    cli = CommandLine({}, cwd=tmp_path)
-    with (tmp_path / "erasure.orders").open("ab") as file:
-        file.write(extra_line)
+    file = tmp_path / "erasure.orders"
+    file.write_bytes(edit(file.read_bytes()))
     key = KEY.write(tmp_path / "erasure.key")
-    assert cli.run("migrate", "erasure.orders", "--cluster=dev", f"--signing-key={key}", "--out=new", *options).code
+    before = file.read_bytes(), key.read_bytes()
+    defaults = ("--cluster=dev", "--signing-key=erasure.key", "--out=new")
+    by_name = {option.partition("=")[0]: option for option in (*defaults, *options)}
+    result = CommandLine({}, cwd=tmp_path).run("migrate", "erasure.orders", *by_name.values())
+    assert result.code
+    assert reason in result.err
+    assert (file.read_bytes(), key.read_bytes()) == before
     assert not (tmp_path / "new").exists()
+
+
+def test_migration_ignores_a_byte_order_mark(tmp_path):
+    extract("0.6", tmp_path)
+    file = tmp_path / "erasure.orders"
+    content = file.read_text()
+    file.write_text(content, encoding="utf-8-sig", newline="\r\n")
+    migrate(tmp_path)
+    assert [order.line.decode() for order in read_orders(file, pytest.fail)] == content.splitlines()
