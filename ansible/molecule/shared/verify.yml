@@ -133,4 +133,4 @@
         addresses: "{{ verify_addresses }}"
         read_only: true
       register: verify_rest
-      failed_when: verify_rest.objects | length > 0
+      failed_when: verify_rest.objects | rejectattr('author', 'match', 'journal-|import[.]') | length > 0

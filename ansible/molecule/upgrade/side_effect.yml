@@ -49,7 +49,7 @@
               with open("/srv/logs/app.log", "a") as file:
                   print(datetime.datetime.now(datetime.timezone.utc).isoformat(), "line", number, file=file)
               print("line", number)
-              time.sleep(0.2)
+              time.sleep(0.5)
       changed_when: true
 
     - name: Import the first lines with the previous release # noqa: command-instead-of-module
