@@ -115,7 +115,7 @@ def test_pipx_and_pip_install_a_clone(tmp_path: Path) -> None:
 
 
 def test_pip_installs_from_a_git_url(tmp_path: Path) -> None:
-    requirement = f"replicad[gateway,archive,rules] @ git+file://localhost{ROOT}"
+    requirement = f"replicad[gateway,archive,rules] @ git+file://localhost{clone_in(tmp_path)}"
     run(f"python3.11 -m venv replicad-venv && replicad-venv/bin/pip install '{requirement}'", tmp_path)
     try_cluster("replicad-venv/bin/replicad dev", tmp_path)
 
