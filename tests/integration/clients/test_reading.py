@@ -351,5 +351,5 @@ async def test_truncation_during_a_read_fails_the_read_and_is_not_reported_as_co
 
 
 async def test_client_that_cannot_decode_blocks_is_told_to_upgrade(logs: dict[str, RawLog]) -> None:
-    with pytest.raises(BadRequest, match="upgrade the client"):
+    with pytest.raises(BadRequest, match="too old for this node"):
         await logs["node-1"].list(blocks=False)

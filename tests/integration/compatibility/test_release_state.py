@@ -50,7 +50,7 @@ def test_spooled_record_is_posted(release):
         [node.address for node in release.cluster.nodes], spool=release.directory / "spool", token=TOKEN
     )
     try:
-        eventually_true(lambda: succeeds(release.cli, "list", '"spooled in Köln"'), what="the record is posted")
+        eventually_true(lambda: release.cli.run("list", '"spooled in Köln"').out, what="the record is posted")
     finally:
         handler.close()
     assert len(succeeds(release.cli, "list", '"spooled in Köln"')) == 1

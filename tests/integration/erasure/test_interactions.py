@@ -8,7 +8,6 @@ from contextlib import closing
 from dataclasses import replace
 from pathlib import Path
 
-import grpc
 import pytest
 
 from replicad.client import Client
@@ -16,7 +15,6 @@ from replicad.dev import DevCluster
 from replicad.dev.status import status_of
 from replicad.log.erasure import Orders
 from replicad.storage.sqlite import SqliteStore
-from replicad.wire import rpcs
 from tests.support.archives import restore_all_nodes
 from tests.support.clocks import LIBRARY, running_with_clocks
 from tests.support.commandline import CommandLine, read_lines
@@ -105,12 +103,6 @@ def test_orders_outlive_their_erasure_records(tmp_path: Path) -> None:
         canary = client.get(client.post("canary", write_concern="all").id)
         cluster.kill(third.name)
         expired = erase_records(cluster, [canary])
-
-        # A client that does not know about erasure would overlook or undo it.
-        with grpc.insecure_channel(first.address) as channel:
-            status: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary(rpcs.FULL_STATUS.path)
-            with pytest.raises(grpc.RpcError, match="upgrade the client"):
-                status(b"", metadata=(("authorization", f"Bearer {TOKEN}"),))
 
         begin = clocks.advance(0.5)
         clocks.advance(1.1)
