@@ -20,7 +20,6 @@ from replicad.config.role import Role
 from replicad.dev import DevCluster
 from replicad.logging import AuditHandler
 from replicad.logging.spool import LogMessage, encode_entry
-from replicad.storage.data_dir import open_log
 from tests.support.commandline import CommandLine
 from tests.support.nodes import TOKEN, running_cluster
 from tests.support.waiting import PATIENCE_S, eventually_true
@@ -100,8 +99,8 @@ def test_resubmit_after_retry(
     message = LogMessage(f"retried before {operator}", f"second-{operator}", {"level": "INFO"})
     with writers.client("shop") as shop:
         offset = shop.post(message.payload, id=message.id, headers=message.headers).offset
-    with open_log(writers.cluster.master.data_dir) as log:
-        eventually_true(lambda: log.commit_size() > offset, what="the commit size is on disk")
+    with writers.client("token") as reader:  # a node writes its commit size to disk only when such a read needs it
+        assert list(reader.list(offset, level="committed"))
     writers.resubmit(operator, quarantined(message), monkeypatch)
     assert "0 posted, 1 already in the log" in capsys.readouterr().out
     assert writers.authors_of(message.payload.encode()) == ["shop"]
