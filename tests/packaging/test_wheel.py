@@ -33,8 +33,9 @@ CURL = 'curl --fail -H "Authorization: Bearer $AUTH_TOKEN" --data-binary hello "
 ARCHIVE = "replicad-cli consumers add archive --from start && replicad-archive run --once replicad-dev/archive"
 ALERT = """\
 echo 'rules: {unknown-user: {query: "event.action:ssh_invalid_user", show: [user.name]}}' >rules.yaml
-echo "$(date -Iseconds) web-1 sshd[7]: Invalid user mira from 192.0.2.7 port 4022" >auth.log
-replicad-cli rules run rules.yaml && replicad-cli import auth.log --state import-state --modified-since 1d &&
+mkdir logs
+echo "$(date -Iseconds) web-1 sshd[7]: Invalid user mira from 192.0.2.7 port 4022" >logs/auth.log
+replicad-cli rules run rules.yaml && replicad-cli import logs --state import-state --modified-since 1d &&
     replicad-cli rules run rules.yaml && replicad-cli alerts
 """
 WRONG = """\
@@ -71,13 +72,15 @@ def try_cluster(dev: str, directory: Path) -> None:
     """Post, archive, import and raise an alert with the cluster that the command starts, and stop it with Ctrl-C."""
     first = free_base_port(10)
     cluster = start(f"exec {dev} --base-port {first}", directory)
-    env = directory / "replicad-dev/env"
-    eventually_true(lambda: env.exists() or cluster.poll() is not None, what="start of the cluster")
-    assert cluster.poll() is None, cluster.communicate()[0]
-    said = run(f". replicad-dev/env && {CURL} && {ARCHIVE} && replicad-cli list", directory)
-    assert "hello" in said.splitlines()[-1]
-    assert "mira" in run(f". replicad-dev/env; {ALERT}", directory).splitlines()[-1]
-    cluster.send_signal(signal.SIGINT)
+    try:
+        env = directory / "replicad-dev/env"
+        eventually_true(lambda: env.exists() or cluster.poll() is not None, what="start of the cluster")
+        assert cluster.poll() is None, cluster.communicate()[0]
+        said = run(f". replicad-dev/env && {CURL} && {ARCHIVE} && replicad-cli list", directory)
+        assert "hello" in said.splitlines()[-1]
+        assert "mira" in run(f". replicad-dev/env; {ALERT}", directory).splitlines()[-1]
+    finally:
+        cluster.send_signal(signal.SIGINT)
     assert cluster.wait() == 0
 
 
