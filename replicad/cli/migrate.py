@@ -10,10 +10,28 @@ from replicad.cli.errors import Failure
 from replicad.cli.options import FilePath, OutputPath, Session, epilog, output_option
 from replicad.cli.output import Output, confirm
 from replicad.errors import ExitCode
+from replicad.files import is_file
 from replicad.log.order_book import sign_order
 from replicad.security.order_files import read_orders, save_orders
 from replicad.security.signing_key import load_erasure_signer
 from replicad.text.human import count_text, escape_text
+
+#: Where the packages and playbooks of 0.6 kept the orders, relative to the directory of the node's configuration.
+_OLD_FILE = "replicad/erasures.jsonl"
+
+
+def reject_unmigrated(config_file: Path, *, is_settled: bool) -> None:
+    """Raise Failure if the host has unsigned orders, of which a backup shows no sign.
+
+    ``is_settled`` means that the operator has passed --orders or --no-orders.
+    """
+    file = config_file.parent / _OLD_FILE
+    if not is_settled and is_file(file) and file.stat().st_size:
+        raise Failure(
+            f"Nothing was restored: {file} contains erasure orders, so erased content could return",
+            exit_code=ExitCode.USAGE,
+            remedy="sign them with `replicad-cli migrate` and pass --orders; to restore without them, pass --no-orders",
+        )
 
 
 @click.command(

@@ -20,6 +20,7 @@ from replicad.admin.drill import Drill, drill_keyring, drilling
 from replicad.admin.restore import check_orders, plan_join, restore_node
 from replicad.auditor.proof_files import read_policy
 from replicad.cli.errors import Failure
+from replicad.cli.migrate import reject_unmigrated
 from replicad.cli.options import (
     FilePath,
     Session,
@@ -214,6 +215,7 @@ def command(
     config = load_for_tool(config_file)
     trust_anchors = trust_anchors_of(config, policy_files, checkpoint_files)
     if not join:  # a joining node gets the orders from the others
+        reject_unmigrated(config_file, is_settled=bool(orders) or no_orders)
         with _explaining_corruption(backup):
             check_orders(config, backup, orders, has_none=no_orders, skips_untrusted=skip_untrusted_orders)
     if config.retention and not join:

@@ -220,6 +220,20 @@ def test_unsigned_orders_stop_a_restore(release: Release) -> None:
     assert "replicad-cli migrate" in release.cli.fails(ExitCode.CONFIG, *restore)["remedy"]
 
 
+def test_removing_the_former_setting_does_not_let_a_restore_undo_an_erasure(tmp_path):
+    extract("0.6", tmp_path)
+    node = tmp_path / "cluster/node-1"
+    config = yaml.safe_load((node / "replicad.yaml").read_text())
+    del config["erasures_file"]
+    (node / "replicad.yaml").write_text(yaml.safe_dump(config))
+    (node / "replicad").mkdir()
+    (tmp_path / "erasure.orders").rename(node / "replicad/erasures.jsonl")
+    shutil.rmtree(node / config["data_dir"])
+    restore = ("restore", "early.backup", CONFIG, "--policy=early.policy", "--yes")
+    assert "replicad-cli migrate" in CommandLine({}, cwd=tmp_path).fails(ExitCode.USAGE, *restore)["remedy"]
+    assert not (node / config["data_dir"] / "log.db").exists()
+
+
 def test_former_setting_names_the_migration(tmp_path: Path) -> None:
     extract("0.6", tmp_path)
     result = CommandLine({}, cwd=tmp_path).run("verify", "final.backup", CONFIG)
