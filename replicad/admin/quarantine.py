@@ -11,12 +11,13 @@ from contextlib import suppress
 from pathlib import Path
 
 from replicad.config.model import Config
-from replicad.errors import CommandRejected, DataDirectoryError, ExitCode, StorageError
+from replicad.errors import CommandRejected, DataDirectoryError, ExitCode, OffsetExpired, StorageError
 from replicad.log.body import decode_records, encode_records
-from replicad.log.erasure import NO_ORDERS, Orders, erase_covered
+from replicad.log.erasure import NO_ORDERS, Order, Orders, erase_covered
 from replicad.security.keyring import keys_by_node
 from replicad.security.order_files import order_book_of
 from replicad.storage.data_dir import open_log
+from replicad.storage.erasure import logged_orders
 from replicad.storage.quarantine import QuarantineEntry, entries, read_quarantine
 from replicad.wire.frames import decode_batch
 from replicad.wire.records import Record, body_records
@@ -46,15 +47,19 @@ def require_proven(entry: QuarantineEntry) -> None:
         raise CommandRejected(text, exit_code=ExitCode.VERIFY_FAILED, remedy="see `replicad-cli quarantine list`")
 
 
-def trusted_orders(config: Config, warn: Callable[[str], None]) -> Orders:
-    """Return the local node's erasure orders that one of its keys has signed."""
-    book = order_book_of(config)
+def covering_orders(config: Config, warn: Callable[[str], None]) -> Orders:
+    """Return the local node's erasure orders that one of its keys has signed, or that its log has committed.
+
+    The committed ones include those without a current signature, whose content the log has erased nevertheless.
+    """
+    orders: list[Order] = []
     try:
         with suppress(DataDirectoryError), open_log(Path(config.data_dir)) as log:  # the log may have been moved away
-            book = book.adding(log.stored_orders())
-    except StorageError as error:  # the quarantine must stay readable on a damaged node
+            orders += order_book_of(config).adding(log.stored_orders()).trusted
+            orders += logged_orders(log, size=log.commit_size()).orders
+    except (StorageError, OffsetExpired) as error:  # the quarantine must stay readable on a damaged node
         warn(f"the output may contain erased content, because the erasure orders cannot be read: {error}")
-    return book.trusted
+    return Orders(orders)
 
 
 def entry_batches(config: Config, entry: QuarantineEntry, orders: Orders = NO_ORDERS) -> Iterator[list[Record]]:

@@ -12,12 +12,12 @@ from pathlib import Path
 import click
 
 from replicad.admin.quarantine import (
+    covering_orders,
     entry_batches,
     entry_messages,
     entry_named,
     quarantine_entries,
     require_proven,
-    trusted_orders,
 )
 from replicad.cli.connect import find_encryption
 from replicad.cli.errors import Failure
@@ -132,7 +132,7 @@ def show(session: Session, *, name: str, config_file: Path, key_file: Path | Non
     config = load_for_tool(config_file)
     entry = entry_named(config, name)
     try:
-        for records in entry_batches(config, entry, trusted_orders(config, output.warn)):
+        for records in entry_batches(config, entry, covering_orders(config, output.warn)):
             output.records(map(encryption.open, records) if encryption else records)
     except CorruptionError:
         require_proven(entry)  # report known corruption as a verification failure, not a disk error

@@ -21,7 +21,11 @@ from replicad.dev import DevCluster
 from replicad.dev.layout import load
 from replicad.errors import ExitCode
 from replicad.security.order_files import read_orders
+from replicad.security.signing_key import load_signer
+from replicad.storage.data_dir import open_log
+from replicad.storage.quarantine import write_quarantine
 from replicad.wire.evidence import verify_evidence
+from replicad.wire.frames import encode_batch
 from tests.integration.compatibility.record import SECRET, VECTORS
 from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, wait_finished
@@ -211,6 +215,20 @@ def test_node_joins_only_once_the_migrated_orders_are_submitted(release: Release
         release.cluster.start("node-3")
         wait_finished(release.cluster, 1)
         assert "erasure_untrusted" not in release.cli.run("status", "--output=json").out
+
+
+@only_06
+def test_quarantine_hides_erased_content_before_the_migrated_orders_are_submitted(release):
+    node = release.cluster.master
+    with open_log(release.directory / "early.backup") as log:
+        batches = log.verified_batches(log.begin, max_bytes=1 << 24)
+    signer = load_signer(node.directory / "key", node.name)
+    names = {"cluster": "dev", "node": node.name, "reason": "left behind"}
+    write_quarantine(node.data_dir, batches, **names, encode=encode_batch, signer=signer, time_ms=0)
+    [entry] = succeeds(release.cli, "quarantine", "list", CONFIG)
+    shown = succeeds(release.cli, "quarantine", "show", entry["entry"], CONFIG)
+    assert [record["id"] for record in shown if record["erased"]] == ["secret"]
+    assert SECRET not in json.dumps(shown)
 
 
 @only_06
