@@ -17,7 +17,7 @@ BENCHMARKS = Path(__file__).resolve().parent
 @dataclass(frozen=True, slots=True)
 class Runtime:
     python: str
-    modules: Path  # links to the benchmarks and, unless the interpreter has its own, to replicad
+    modules: Path  # links to the benchmarks, the tests and, unless the interpreter has its own, to replicad
 
     def run(self, arguments: Sequence[str], *, stdout: int | None = None) -> subprocess.CompletedProcess[str]:
         """Run `python -m benchmarks`. The nodes that it starts inherit the environment, and thus the same code."""
@@ -36,7 +36,8 @@ def runtime_of(source: Path) -> Iterator[Runtime]:
     """Prepare a checkout or a replicad-runtime package, without installing it. Exits if ``source`` is neither."""
     with tempfile.TemporaryDirectory(prefix="replicad-runtime-") as name:
         directory = Path(name)
-        (directory / "benchmarks").symlink_to(BENCHMARKS)
+        for package in ("benchmarks", "tests"):  # the benchmarks use tests.support
+            (directory / package).symlink_to(BENCHMARKS.with_name(package))
         if (source / "replicad").is_dir():
             (directory / "replicad").symlink_to(source.resolve() / "replicad")
             yield Runtime(sys.executable, directory)
