@@ -16,10 +16,11 @@ from typing import NamedTuple
 from replicad.address import split_address
 from replicad.admin.peers import cluster_checkpoint, peer_config, repair_client
 from replicad.config.model import Config
-from replicad.errors import CommandRejected, ExitCode, OffsetExpired, Unavailable
+from replicad.errors import CommandRejected, ExitCode, OffsetExpired, Unavailable, VerificationError
 from replicad.log.checkpoint import is_of_log
 from replicad.log.erasure import Order, Orders
 from replicad.log.order_book import OrderBook
+from replicad.log.policy import OUTDATED, verify_with_any
 from replicad.progress import ReportProgress
 from replicad.security.keyring import keyring_of
 from replicad.security.order_files import order_book_of
@@ -168,6 +169,14 @@ def plan_join(config_file: Path, backup: Path, trust_anchors: TrustAnchors, *, p
     if not is_of_log(current.checkpoint, claims.log_id):
         reason = f"is a backup of log {claims.log_id:016x}, but the cluster has {current.checkpoint.origin}"
         raise unusable(reason, ExitCode.CONFIG)
+    try:
+        verify_with_any(current.checkpoint, trust_anchors.policies)
+    except VerificationError as exc:
+        raise CommandRejected(
+            f"Nothing was restored, because the running cluster's checkpoint cannot be verified: {exc}",
+            remedy="add the cluster's current policy with --policy, or omit --policy to use the keys in the config",
+            exit_code=ExitCode.POLICY_OUTDATED if exc.check == OUTDATED else ExitCode.VERIFY_FAILED,
+        ) from exc
     if not current.covers(claims.root):
         raise unusable("contains records that the cluster's log does not have", ExitCode.VERIFY_FAILED)
     orders, logged = asyncio.run(repair_client(config).all_orders())

@@ -19,12 +19,13 @@ from replicad.dev import DevCluster, DevNode
 from replicad.dev.status import status_of
 from replicad.errors import ExitCode
 from replicad.log.limits import EPOCHS_SKIPPED
+from replicad.log.policy import policy_text
 from replicad.log.seal import Part, Sealer
 from replicad.log.state import Membership
 from replicad.security.signing_key import load_signer
 from replicad.storage.last_backup import LAST_BACKUP_NAME
 from replicad.storage.sqlite import SqliteStore, offline
-from tests.support.builders import messages
+from tests.support.builders import messages, signer
 from tests.support.commandline import CommandLine
 from tests.support.erasure import KEY, order_for, reconfigure, submit
 from tests.support.nodes import TOKEN, edit_config, running_cluster, verify_node
@@ -291,14 +292,21 @@ def test_seeding_rejects_a_foreign_forked_or_forged_backup(own: DevCluster, cli:
         directory = tmp_path / "fork"
         directory.mkdir(0o700)
         file.rename(directory / "log.db")
-        signer = load_signer(own.master.directory / "key", own.master.name)
-        sealer = Sealer("dev", own.master.name, signer.sign, os.urandom)
+        master_key = load_signer(own.master.directory / "key", own.master.name)
+        sealer = Sealer("dev", own.master.name, master_key.sign, os.urandom)
         with closing(SqliteStore(directory, cluster="dev", node=node.name)) as store:
             tree = store.load().tree
             append = sealer.seal([Part(messages("forged"), "x")], tree=tree, epoch=made["last_epoch"], time_ms=1)
             store.append([append], commit_size=tree.size)
         (directory / "log.db").rename(file)
         CommandLine.of(own).succeeds("post", "the real record at that offset")
+
+    outdated = tmp_path / "outdated.policy"
+    former_keys = {member.name: [signer(member.name).verifier] for member in own.nodes}
+    [checkpoint] = CommandLine.of(own).objects("checkpoint")
+    outdated.write_text(policy_text(checkpoint["origin"], "dev", former_keys, cosigners=2))
+    error = cli.fails(ExitCode.VERIFY_FAILED, "restore", str(good), *join, f"--policy={outdated}")
+    assert "current policy" in error["remedy"]
 
     assert "is a backup of log 0000000000000007" in rejection(3, change_log_id)
     assert "records that the cluster's log does not have" in rejection(10, fork)
